@@ -236,6 +236,14 @@ impl Consumer {
         Ok(position)
     }
 
+    /// Moves the position of an assigned partition back to `offset`, so that a later poll returns its records again.
+    /// Does nothing if the partition is not assigned.
+    pub fn rewind(&mut self, topic: &str, partition: i32, offset: i64) {
+        if self.position(topic, partition).is_some() {
+            self.set_position((Arc::from(topic), partition), offset);
+        }
+    }
+
     fn set_position(&mut self, key: TopicPartitionKey, position: i64) {
         self.generation_counter += 1;
         let generation = self.generation_counter;

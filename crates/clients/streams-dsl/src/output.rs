@@ -4,6 +4,8 @@
 //! clears the buffer.
 
 use crate::Headers;
+use crate::error::TaskError;
+use crate::skipped::{SkipReason, Skipped};
 use std::ops::Range;
 use std::sync::Arc;
 use types::{PartitionId, Timestamp};
@@ -13,6 +15,8 @@ use types::{PartitionId, Timestamp};
 pub struct Output {
     bytes: Vec<u8>,
     entries: Vec<OutputEntry>,
+    skipped: Option<Skipped>,
+    size_max_bytes: Option<usize>,
 }
 
 #[derive(Debug)]
@@ -68,6 +72,41 @@ impl Output {
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.entries.clear();
+    }
+
+    /// Returns the skips that operators have reported since the last call, or `None` if there were none.
+    pub fn take_skipped(&mut self) -> Option<Skipped> {
+        self.skipped.take()
+    }
+
+    /// Returns the memory that the records' keys, values and positions occupy, in bytes.
+    #[must_use]
+    pub fn size_bytes(&self) -> usize {
+        self.bytes.len() + self.entries.len() * size_of::<OutputEntry>()
+    }
+
+    /// Makes the task fail with [`TaskError::Result`] when a stream's sink grows the output beyond `bytes`. `None`, the
+    /// default, sets no limit.
+    pub fn set_size_limit(&mut self, bytes: Option<usize>) {
+        self.size_max_bytes = bytes;
+    }
+
+    pub(crate) fn check_size(&self) -> Result<(), TaskError> {
+        match self.size_max_bytes {
+            Some(limit) if self.size_bytes() > limit => Err(TaskError::Result(format!(
+                "the results of one input record exceed the limit of {limit} bytes; produce fewer or smaller results"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn report_skip(&mut self, reason: SkipReason) {
+        self.skipped.get_or_insert_default().counts.add(reason, 1);
+    }
+
+    pub(crate) fn report_unreadable(&mut self, error: String) {
+        self.report_skip(SkipReason::Unreadable);
+        self.skipped.get_or_insert_default().decode_error = Some(error);
     }
 
     /// Appends a record whose key and value are written by the closures. Returns the value's bytes.

@@ -1,6 +1,6 @@
 //! An active task, with its buffered input records and its position in each input topic.
 
-use crate::dead_letters::DeadLetter;
+use crate::dead_letters::{DeadLetter, FailureKind};
 use crate::error::Error;
 use crate::task_id::TaskId;
 use client::{Delivery, PartitionRecords};
@@ -9,9 +9,15 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use streams_dsl::{
-    DeserializationError, GlobalStores, Headers, InputRecord, PartitionGroup, Task, TaskError, Topology,
+    DeserializationError, GlobalStores, Headers, InputRecord, PartitionGroup, SkipCounts, SkipReason, Task, TaskError,
+    Topology,
 };
 use types::{Offset, Timestamp};
+
+/// The size of a task's pending output, in bytes, above which the task stops processing so that it can be sent.
+pub(crate) const PENDING_OUTPUT_BYTES_MAX: usize = 16 << 20;
+/// The memory that a header occupies in addition to its name and value.
+const HEADER_BYTES: usize = size_of::<(String, Option<Vec<u8>>)>();
 
 /// Identifies an input record by its topic's index in [`Topology::topics`], its partition and its offset.
 pub(crate) type RecordPosition = (usize, i32, i64);
@@ -49,21 +55,11 @@ impl QueuedRecord {
         }
     }
 
-    fn into_dead_letter(self, topic: String, partition: i32, reason: String, is_decode_error: bool) -> DeadLetter {
+    fn into_dead_letter(self, topic: String, partition: i32, reason: String, kind: FailureKind) -> DeadLetter {
         let InputRecord { key, value, .. } = self.as_input_record(self.timestamp);
         let (key, value) = (key.map(<[u8]>::to_vec), value.map(<[u8]>::to_vec));
         let (offset, timestamp_ms) = (self.offset, self.timestamp.0);
-        DeadLetter {
-            is_decode_error,
-            topic,
-            partition,
-            offset,
-            timestamp_ms,
-            key,
-            value,
-            headers: self.headers,
-            reason,
-        }
+        DeadLetter { kind, topic, partition, offset, timestamp_ms, key, value, headers: self.headers, reason }
     }
 
     fn as_input_record(&self, timestamp: Timestamp) -> InputRecord<'_> {
@@ -71,6 +67,13 @@ impl QueuedRecord {
         let (key, value) = (self.key.map(|_| key), self.has_value.then_some(value));
         InputRecord { offset: Offset(self.offset), timestamp, key, value, headers: &self.headers }
     }
+}
+
+/// Returns the memory that a record occupies while it is queued, in bytes.
+fn queued_size_bytes(record: &RecordView<'_>) -> usize {
+    let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
+    let headers: usize = record.headers().map(|(name, value)| HEADER_BYTES + name.len() + length(value)).sum();
+    size_of::<QueuedRecord>() + length(record.key) + length(record.value) + headers
 }
 
 /// Copies a record's headers. Most records have none.
@@ -145,6 +148,10 @@ pub(crate) struct ActiveTask {
     pub(crate) is_dirty: bool,
     /// Records that could not be decoded or processed and have not been handled yet.
     pub(crate) dead_letters: Vec<DeadLetter>,
+    /// Whether late records are added to `dead_letters`.
+    pub(crate) keeps_late_records: bool,
+    /// The records skipped since the last commit.
+    skipped: SkipCounts,
     /// The record most recently taken for processing.
     pub(crate) last_processed: Option<RecordPosition>,
 }
@@ -162,19 +169,29 @@ impl ActiveTask {
             last_changelog_deliveries,
             is_dirty: false,
             dead_letters: Vec::new(),
+            keeps_late_records: false,
+            skipped: SkipCounts::default(),
             last_processed: None,
         }
     }
 
-    /// Queues records from one of the task's topics.
+    /// Queues records from one of the task's topics until they have used up `budget_bytes`. If some records did not
+    /// fit, returns the offset from which they must be fetched again.
     pub(crate) fn add_records(
         &mut self,
         topology: &Topology,
         topic: usize,
         records: &PartitionRecords,
-    ) -> Result<(), Error> {
-        let Some(input) = self.inputs.iter_mut().find(|input| input.topic == topic) else { return Ok(()) };
+        budget_bytes: &mut usize,
+    ) -> Result<Option<i64>, Error> {
+        let Some(input) = self.inputs.iter_mut().find(|input| input.topic == topic) else { return Ok(None) };
+        let mut first_left_out = None;
         records.for_each(&mut |record| {
+            if *budget_bytes == 0 {
+                first_left_out = Some(record.offset.0);
+                return ControlFlow::Break(());
+            }
+            *budget_bytes = budget_bytes.saturating_sub(queued_size_bytes(record));
             let time = topology.extract_timestamp(topic, record.value, record.timestamp);
             let waiting =
                 QueuedRecord { timestamp_error: time.clone().err().map(Box::new), ..QueuedRecord::new(record) };
@@ -183,8 +200,8 @@ impl ActiveTask {
             self.queue.add(topic, time.unwrap_or(record.timestamp), waiting);
             ControlFlow::Continue(())
         })?;
-        input.fetch_position = records.next_offset();
-        Ok(())
+        input.fetch_position = first_left_out.unwrap_or(records.next_offset());
+        Ok(first_left_out)
     }
 
     /// Returns whether the task can choose its next record in timestamp order. This is true when every input partition
@@ -213,7 +230,7 @@ impl ActiveTask {
         skipped: &FailedRecords,
     ) -> Result<usize, Error> {
         let mut count = 0;
-        while count < limit && self.is_ready() {
+        while count < limit && self.is_ready() && self.task.output().size_bytes() < PENDING_OUTPUT_BYTES_MAX {
             let Some((topic, timestamp, record)) = self.queue.take_next() else { break };
             let (offset, bytes) = (record.offset, record.bytes.len());
             let failure = skipped.get(self.last_processed.insert((topic, self.id.partition, offset)));
@@ -226,9 +243,10 @@ impl ActiveTask {
                     Err(error) => return Err(self.task_error(error)),
                 },
             };
-            if let Some(reason) = reason {
+            let kind = if failure.is_some() { FailureKind::Processing } else { FailureKind::Decoding };
+            if let Some((reason, kind)) = self.count_skipped_record(reason.map(|reason| (reason, kind))) {
                 let topic = topology.topics()[topic].to_string();
-                self.dead_letters.push(record.into_dead_letter(topic, self.id.partition, reason, failure.is_none()));
+                self.dead_letters.push(record.into_dead_letter(topic, self.id.partition, reason, kind));
             }
             let input = self
                 .inputs
@@ -241,6 +259,34 @@ impl ActiveTask {
         }
         self.is_dirty |= count > 0;
         Ok(count)
+    }
+
+    /// Counts the skips of the record that was just processed. `failure` is set if the task rejected the record.
+    /// Returns the reason and kind of the record's dead letter, if it needs one.
+    fn count_skipped_record(&mut self, failure: Option<(String, FailureKind)>) -> Option<(String, FailureKind)> {
+        let skipped = self.task.output().take_skipped();
+        if let Some((_, kind)) = &failure {
+            self.skipped.add(SkipReason::Unreadable, u64::from(*kind == FailureKind::Decoding));
+            return failure;
+        }
+        let skipped = skipped?;
+        self.skipped.merge(&skipped.counts.once_each());
+        let is_late = self.keeps_late_records && skipped.counts.get(SkipReason::Late) > 0;
+        let late = || ("the record is late: the grace period of its window has ended".to_owned(), FailureKind::Late);
+        skipped.decode_error.map(|error| (error, FailureKind::Decoding)).or_else(|| is_late.then(late))
+    }
+
+    /// Counts the skips that operators reported outside the processing of a record, such as during a flush.
+    pub(crate) fn count_deferred_skips(&mut self) {
+        if let Some(skipped) = self.task.output().take_skipped() {
+            self.skipped.merge(&skipped.counts);
+        }
+    }
+
+    /// Returns the records skipped since the last call. Call this after a successful commit, so that records that are
+    /// processed again after a rollback are counted once.
+    pub(crate) fn take_skip_counts(&mut self) -> SkipCounts {
+        std::mem::take(&mut self.skipped)
     }
 
     /// Returns whether this task has yet to process the given record.

@@ -8,6 +8,44 @@ use client::{Producer, ProducerRecord};
 use record::Header;
 use streams_dsl::Headers;
 
+/// The maximum size of the key, value and headers that a dead-letter record copies, in bytes. Leaves room for the error
+/// headers below the default `max.message.bytes`.
+const CONTENT_BYTES_MAX: usize = 1_000_000;
+/// The maximum number of bytes that encode the lengths of a header's name and value.
+const HEADER_OVERHEAD_BYTES: usize = 10;
+const REASON_CHARS_MAX: usize = 1_000;
+/// The header that marks a dead-letter record without the original key, value and headers, and gives the cause.
+const OMITTED_HEADER: &str = "__streams.errors.record.omitted";
+
+/// Converts the value of a record in an internal topic to a readable form, or returns `None` to keep it unchanged.
+pub type InternalValueFormatter = fn(&[u8]) -> Option<Vec<u8>>;
+
+/// Settings for dead-letter topics and their records.
+#[derive(Clone, Debug)]
+pub struct DeadLetterOptions {
+    /// The configs with which a dead-letter topic is created.
+    pub topic_configs: Vec<(&'static str, &'static str)>,
+    /// Whether a dead-letter record has the key, value and headers of the original record. Default: `true`. A record of
+    /// more than 1,000,000 bytes is never copied.
+    pub copies_records: bool,
+    /// Whether to only log a record if the cluster refuses to create the dead-letter topic. By default, the application
+    /// stops.
+    pub is_topic_optional: bool,
+    /// Formats the values of records that were read from a repartition topic.
+    pub format_internal_value: Option<InternalValueFormatter>,
+}
+
+impl Default for DeadLetterOptions {
+    fn default() -> Self {
+        DeadLetterOptions {
+            topic_configs: Vec::new(),
+            copies_records: true,
+            is_topic_optional: false,
+            format_internal_value: None,
+        }
+    }
+}
+
 /// The error policy for a record that cannot be decoded or processed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ErrorPolicy {
@@ -22,15 +60,24 @@ pub enum ErrorPolicy {
 
 impl ErrorPolicy {
     /// Returns the dead-letter topic, if the policy uses one.
-    pub(crate) fn dead_letter_topic(&self, application: &str) -> Option<String> {
+    #[must_use]
+    pub fn dead_letter_topic(&self, application: &str) -> Option<String> {
         let ErrorPolicy::DeadLetter(name) = self else { return None };
         Some(name.clone().unwrap_or_else(|| format!("{application}-dead")))
     }
 }
 
-/// A record that could not be decoded or processed, with its origin and the reason.
+/// The kind of failure, which selects the error policy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FailureKind {
+    Decoding,
+    Processing,
+    Late,
+}
+
+/// A record that was late or could not be decoded or processed, with its origin and the reason.
 pub(crate) struct DeadLetter {
-    pub(crate) is_decode_error: bool,
+    pub(crate) kind: FailureKind,
     pub(crate) topic: String,
     pub(crate) partition: i32,
     pub(crate) offset: i64,
@@ -43,21 +90,58 @@ pub(crate) struct DeadLetter {
 
 impl DeadLetter {
     /// Sends the record to `topic` in the open transaction.
-    pub(crate) async fn send(&self, producer: &Producer, topic: &str) -> Result<(), Error> {
+    pub(crate) async fn send(&self, producer: &Producer, topic: &str, copies_record: bool) -> Result<(), Error> {
         let (partition, offset) = (self.partition.to_string(), self.offset.to_string());
+        let reason: String = self.reason.chars().take(REASON_CHARS_MAX).collect();
+        let omitted = self.cause_of_omission(copies_record);
         let reasons = [
-            ("__streams.errors.message", &self.reason),
-            ("__streams.errors.topic", &self.topic),
-            ("__streams.errors.partition", &partition),
-            ("__streams.errors.offset", &offset),
+            ("__streams.errors.message", reason.as_str()),
+            ("__streams.errors.topic", self.topic.as_str()),
+            ("__streams.errors.partition", partition.as_str()),
+            ("__streams.errors.offset", offset.as_str()),
         ];
-        let original = self.headers.0.iter().map(|(key, value)| Header { key, value: value.as_deref() });
-        let reasons = reasons.into_iter().map(|(key, value)| Header { key, value: Some(value.as_bytes()) });
+        let reasons = reasons.into_iter().chain(omitted.map(|cause| (OMITTED_HEADER, cause)));
+        let reasons = reasons.map(|(key, value)| Header { key, value: Some(value.as_bytes()) });
+        let (key, value, original) = match omitted {
+            None => (self.key.as_deref(), self.value.as_deref(), &self.headers),
+            Some(_) => (None, None, Headers::NONE),
+        };
+        let original = original.0.iter().map(|(key, value)| Header { key, value: value.as_deref() });
         let headers: Vec<Header<'_>> = original.chain(reasons).collect();
-        let (key, value) = (self.key.as_deref(), self.value.as_deref());
         let dead_letter =
             ProducerRecord { partition: None, key, value, headers: &headers, timestamp_ms: self.timestamp_ms.max(0) };
         producer.send(topic, &dead_letter).await?;
         Ok(())
+    }
+
+    /// Returns why the original key, value and headers are not copied, or `None` if they are.
+    fn cause_of_omission(&self, copies_record: bool) -> Option<&'static str> {
+        let length = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
+        let headers = self.headers.0.iter().map(|(name, value)| name.len() + length(value) + HEADER_OVERHEAD_BYTES);
+        let size = length(&self.key) + length(&self.value) + headers.sum::<usize>();
+        if copies_record { (size > CONTENT_BYTES_MAX).then_some("too large") } else { Some("copying is disabled") }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{CONTENT_BYTES_MAX, DeadLetter, FailureKind, Headers};
+
+    #[test]
+    fn oversized_record_is_not_copied() {
+        let dead_letter = |value_bytes: usize, header_count: usize| DeadLetter {
+            kind: FailureKind::Decoding,
+            topic: "t".to_owned(),
+            partition: 0,
+            offset: 0,
+            timestamp_ms: 0,
+            key: None,
+            value: Some(vec![0; value_bytes]),
+            headers: Headers(vec![(String::new(), None); header_count]),
+            reason: String::new(),
+        };
+        assert_eq!(dead_letter(CONTENT_BYTES_MAX, 0).cause_of_omission(true), None);
+        assert_eq!(dead_letter(CONTENT_BYTES_MAX, 1).cause_of_omission(true), Some("too large"));
+        assert_eq!(dead_letter(1, 0).cause_of_omission(false), Some("copying is disabled"));
     }
 }

@@ -57,7 +57,7 @@ mod topics;
 mod worker;
 
 pub use app::App;
-pub use dead_letters::ErrorPolicy;
+pub use dead_letters::{DeadLetterOptions, ErrorPolicy, InternalValueFormatter};
 pub use error::Error;
 pub use json::Json;
 pub use metrics::Metrics;

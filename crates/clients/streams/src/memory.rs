@@ -4,6 +4,8 @@
 pub(crate) const DEFAULT_BYTES: usize = 128 * 1024 * 1024;
 /// The smallest allowed memory limit. A lower one would leave no room for a record batch.
 pub(crate) const BYTES_MIN: usize = 1024 * 1024;
+/// The decompressed size that a batch may have regardless of the memory limit.
+const DECOMPRESSED_BYTES_MIN: usize = 64 * 1024 * 1024;
 
 /// An application's total memory limit, which is divided into budgets for stores, caches and buffers. The store budgets
 /// are totals for all stores together, while the other budgets apply to each thread.
@@ -43,6 +45,12 @@ impl MemoryBudget {
     /// Returns the budget for buffered input records. Partitions that exceed it are paused.
     pub(crate) fn input_buffer_bytes(self) -> usize {
         self.bytes_max / 16 / self.threads
+    }
+
+    /// Returns the maximum size of a decompressed batch, and of the records that a thread buffers from one poll. This
+    /// is not part of the division of the limit, because only highly compressed records come near it.
+    pub(crate) fn decompressed_bytes(self) -> usize {
+        self.bytes_max.max(DECOMPRESSED_BYTES_MIN)
     }
 
     /// Returns the maximum size of a fetch response.

@@ -1,6 +1,6 @@
 //! Application configuration, using the Kafka Streams names for equivalent settings.
 
-use crate::dead_letters::ErrorPolicy;
+use crate::dead_letters::{DeadLetterOptions, ErrorPolicy};
 use crate::error::Error;
 use crate::memory::{self, MemoryBudget};
 use crate::shared_state_dir::SharedStateDir;
@@ -9,8 +9,9 @@ use config::Properties;
 use network::ClientSecurity;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
-use streams_dsl::Topology;
+use streams_dsl::{SkipCounters, Topology};
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(45);
 
@@ -105,6 +106,16 @@ pub struct StreamsOptions {
     /// [`ProcessingGuarantee::AtLeastOnce`], output that was already sent since the last commit cannot be withdrawn, so
     /// it is duplicated, as it would be after a crash.
     pub failed: ErrorPolicy,
+    /// The policy for a record that arrives after the grace period of at least one of its windows. If `None`, the
+    /// record is only counted.
+    pub on_late_record: Option<ErrorPolicy>,
+    /// Settings for [`ErrorPolicy::DeadLetter`].
+    pub dead_letters: DeadLetterOptions,
+    /// Counters to which the application adds its skipped records when it commits them.
+    pub skip_counters: Option<Arc<SkipCounters>>,
+    /// The maximum size in bytes of the results that one input record may produce. A record that exceeds it is handled
+    /// according to [`StreamsOptions::failed`]. `None` sets no limit.
+    pub results_bytes_max: Option<usize>,
     /// `store.queries.enable`: whether an instance answers the state store queries that other instances send with
     /// [`crate::Handle::query`].
     pub serve_remote_queries: bool,
@@ -135,6 +146,10 @@ impl Default for StreamsOptions {
             memory_bytes_max: memory::DEFAULT_BYTES,
             on_decode_error: ErrorPolicy::DeadLetter(None),
             failed: ErrorPolicy::Stop,
+            on_late_record: None,
+            dead_letters: DeadLetterOptions::default(),
+            skip_counters: None,
+            results_bytes_max: None,
             serve_remote_queries: false,
             standby_replicas: 0,
             client: ClientOptions::default(),

@@ -44,6 +44,12 @@ impl SharedStateDir {
         self.files.delete_stores_with_prefix(&store_name_prefix(application))
     }
 
+    /// Returns the ID that identifies the process that uses this directory, also after a restart.
+    #[must_use]
+    pub fn process_id(&self) -> String {
+        self.state_dir.process_id().to_string()
+    }
+
     pub(crate) fn state_dir(&self) -> Arc<StateDir> {
         Arc::clone(&self.state_dir)
     }

@@ -16,7 +16,7 @@ mod restore;
 mod standbys;
 mod streams_group;
 
-use crate::active_task::ActiveTask;
+use crate::active_task::{ActiveTask, PENDING_OUTPUT_BYTES_MAX};
 use crate::assignor::{SubscriptionInfo, TaskAssignor};
 use crate::error::Error;
 use crate::metrics::MetricCounters;
@@ -84,7 +84,8 @@ impl SharedAppState {
     /// Returns the options common to all of the application's consumers.
     pub(crate) fn consumer_options(&self) -> ConsumerOptions {
         let (isolation, max_bytes) = (self.options.isolation(), self.options.memory_budget().fetch_bytes());
-        ConsumerOptions { isolation, max_bytes, ..ConsumerOptions::default() }
+        let max_decompressed_bytes = self.options.memory_budget().decompressed_bytes();
+        ConsumerOptions { isolation, max_bytes, max_decompressed_bytes, ..ConsumerOptions::default() }
     }
 
     fn assignor(&self) -> Result<Box<TaskAssignor>, Error> {
@@ -130,8 +131,8 @@ pub(crate) struct Worker {
     is_open: bool,
     /// Whether an error has left the producer unusable.
     is_producer_broken: bool,
-    /// The dead-letter topics known to exist.
-    dead_letter_topics: BTreeSet<String>,
+    /// The dead-letter topics that this thread has tried to create, and whether each of them exists.
+    dead_letter_topics: BTreeMap<String, bool>,
     failure_tracker: FailureTracker,
     paused_rx: watch::Receiver<bool>,
     last_committed_at: Option<Instant>,
@@ -165,7 +166,7 @@ impl Worker {
             standbys: StandbyTasks::new(&client, &shared),
             is_open: false,
             is_producer_broken: false,
-            dead_letter_topics: BTreeSet::new(),
+            dead_letter_topics: BTreeMap::new(),
             failure_tracker: FailureTracker::new(&shared.options.failed),
             paused_rx: shared.paused_rx.clone(),
             last_committed_at: None,
@@ -295,11 +296,15 @@ impl Worker {
 
     fn enqueue_polled_records(&mut self, polled: Vec<PartitionRecords>) -> Result<(), Error> {
         let layout = &self.shared.resolved_topology;
+        // The fetch size limits only compressed bytes.
+        let mut budget_bytes = self.shared.options.memory_budget().decompressed_bytes();
         for records in polled {
             let topic = layout.topic_indexes[&records.topic];
             let id = TaskId { subtopology: layout.subtopology_by_source[&topic], partition: records.partition };
-            if let Some(task) = self.tasks.get_mut(&id) {
-                task.add_records(&self.shared.topology, topic, &records)?;
+            if let Some(task) = self.tasks.get_mut(&id)
+                && let Some(offset) = task.add_records(&self.shared.topology, topic, &records, &mut budget_bytes)?
+            {
+                self.consumer.rewind(&records.topic, records.partition, offset);
             }
         }
         Ok(())
@@ -330,6 +335,11 @@ impl Worker {
 
     async fn process_task(&mut self, id: TaskId) -> Result<usize, Error> {
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(0) };
+        let options = &self.shared.options;
+        task.keeps_late_records = options.on_late_record.is_some();
+        // Earlier records may have left this much output when a record's processing starts.
+        let output_max = options.results_bytes_max.map(|bytes| bytes.saturating_add(PENDING_OUTPUT_BYTES_MAX));
+        task.task.output().set_size_limit(output_max);
         let now = time::now();
         let globals = &self.global_stores;
         let dropped = task.task.dropped_records();

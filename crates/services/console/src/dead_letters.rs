@@ -73,13 +73,15 @@ pub(crate) struct DeadLetterOrigin {
     pub(crate) timestamp: Option<i64>,
     /// The error message from the framework.
     pub(crate) reason: Option<String>,
+    /// Whether the dead-letter record is marked as not containing the original key, value and headers.
+    is_record_omitted: bool,
 }
 
 impl DeadLetterOrigin {
     /// Returns whether the original record must be read in order to send it back to its source topic. This is the case
-    /// for share groups, whose dead-letter records lack the original headers.
+    /// for share groups, whose dead-letter records lack the original headers, and for records that were not copied.
     pub(crate) fn needs_original_record(&self) -> bool {
-        self.framework == SHARE_GROUP
+        self.framework == SHARE_GROUP || self.is_record_omitted
     }
 }
 
@@ -101,6 +103,7 @@ pub(crate) fn parse_origin(headers: &Headers) -> Option<DeadLetterOrigin> {
         offset: number(last.offset),
         timestamp: last.timestamp.and_then(number),
         reason: value(last.reason).map(|reason| reason.into_owned()),
+        is_record_omitted: value("record.omitted").is_some(),
     })
 }
 
@@ -164,6 +167,12 @@ mod tests {
             assert_eq!(found.needs_original_record(), by == "a share group");
             assert!(original_headers(&dead_letter).is_empty());
         }
+    }
+
+    #[test]
+    fn dead_letter_without_content_needs_original_record() {
+        let dead_letter = headers(&[("__streams.errors.topic", b"t"), ("__streams.errors.record.omitted", b"x")]);
+        assert!(parse_origin(&dead_letter).expect("the record should be a dead-letter record").needs_original_record());
     }
 
     #[test]

@@ -329,6 +329,7 @@ impl<K: 'static, A: Datum, F: Datum> ChangeOperator<K, A> for SubscriptionSender
         };
         if !self.is_left_join && change.new.is_some() && new.is_none() {
             context.drop_record();
+            context.report_skip(crate::SkipReason::NullKey);
         }
         let (hash, left_key) = (change.new.map(hash_row), encode_key(&self.left_key_codec, change.key));
         for (key, instruction) in [(old, leave), (new, join)] {

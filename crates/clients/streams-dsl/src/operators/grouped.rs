@@ -225,6 +225,7 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for StreamAggregate<K, V, 
         let Record { value, timestamp, headers, .. } = record;
         let (Some(key), Some(_)) = (record.key, value.as_non_null()) else {
             context.drop_record();
+            context.report_null_key(record);
             return Ok(());
         };
         let row = self.rows.encode_key(key);
@@ -401,6 +402,9 @@ fn forward_regrouped_change<K0: 'static, V0, K: Datum, V: Datum, R: Value<NonNul
         Some((key.into_non_null()?, value))
     };
     let (new, old) = (selected(change.new), selected(change.old));
+    if change.new.is_some() && new.is_none() {
+        context.report_skip(crate::SkipReason::NullKey);
+    }
     let Change { is_latest, timestamp, headers, .. } = change;
     let mut forward =
         |key: &K, new, old| next.forward(context, Change { key, new, old, is_latest, timestamp, headers });

@@ -440,7 +440,7 @@ pub(crate) fn sink_operator<K: 'static, V: Value>(
         let key = record.key.map(|key| |bytes: &mut Vec<u8>| keys.encode(key, bytes));
         let value = record.value.as_non_null().map(|value| |bytes: &mut Vec<u8>| value.encode(bytes));
         context.output.push(RecordEnvelope { topic, partition: None, timestamp, headers }, key, value);
-        Ok(())
+        context.output.check_size()
     })
 }
 
@@ -483,7 +483,10 @@ impl RepartitionNodes {
                     record_operator(move |context, record: Record<'_, K, V>| {
                         match keeps_null_keys || record.key.is_some() {
                             true => next.forward(context, record),
-                            false => Ok(()),
+                            false => {
+                                context.report_null_key(record);
+                                Ok(())
+                            }
                         }
                     })
                 });

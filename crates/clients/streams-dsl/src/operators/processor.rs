@@ -107,6 +107,11 @@ impl<K: Value, V: 'static> ProcessorContext<'_, '_, K, V> {
         self.next.forward(self.context, Record { key, value, timestamp, headers })
     }
 
+    /// Reports that the processor leaves the current record out of its results.
+    pub fn report_skip(&mut self, reason: crate::SkipReason) {
+        self.context.report_skip(reason);
+    }
+
     /// Returns the value of a key.
     ///
     /// # Errors

@@ -52,7 +52,9 @@ impl KStream<Vec<u8>, Option<Vec<u8>>> {
         self.try_decode(move |raw| Ok(decode(raw)))
     }
 
-    /// Decodes the events with a fallible function. An error stops the task at that event.
+    /// Decodes the events with a fallible function. [`TaskError::Record`] skips the event and reports it as
+    /// [`crate::SkipReason::Unreadable`], while other branches of the topology still receive it. Any other error stops
+    /// the task at that event.
     #[must_use]
     pub fn try_decode<K: Datum, V: Send + Sync + 'static>(
         &self,
@@ -67,11 +69,16 @@ impl KStream<Vec<u8>, Option<Vec<u8>>> {
                     let (key, value) = (key.map(Vec::as_slice), value.as_deref());
                     let (partition, offset) = (context.partition, context.origin.offset);
                     let raw = RawEvent { key, value, timestamp, headers, partition, offset };
-                    match decode(&raw)? {
-                        Some((key, value, timestamp)) => {
+                    match decode(&raw) {
+                        Ok(Some((key, value, timestamp))) => {
                             next.forward(context, Record { key: key.as_ref(), value: &value, timestamp, headers })
                         }
-                        None => Ok(()),
+                        Ok(None) => Ok(()),
+                        Err(TaskError::Record(error)) => {
+                            context.output.report_unreadable(error.0);
+                            Ok(())
+                        }
+                        Err(error) => Err(error),
                     }
                 },
             )

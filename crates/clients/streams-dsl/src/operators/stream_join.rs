@@ -253,6 +253,9 @@ fn add_window_store_node<K: Key, V: Value>(
                 let number = (context.operator_clocks[store.sequence_counter].max(0) + 1) & i64::from(i32::MAX);
                 context.operator_clocks[store.sequence_counter] = number;
                 let number = (number as u32).to_be_bytes();
+                if value.is_some() && record.timestamp.0 < store.min_retained_time(context) {
+                    context.report_skip(crate::SkipReason::Late);
+                }
                 let at = (record.timestamp, record.headers);
                 store.put(context, (&row, record.timestamp.0, &number), value, at);
                 store.drop_expired_segments(context, i64::MAX);
@@ -494,6 +497,7 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> RecordOperator<K, M> 
             }
             _ => {
                 context.drop_record();
+                context.report_null_key(record);
                 return Ok(());
             }
         };

@@ -175,6 +175,7 @@ impl<K: Key, A: Value> KStream<K, A> {
                         let key = select(record.key, value).into_non_null();
                         if key.is_none() && !is_left {
                             context.drop_record();
+                            context.report_skip(crate::SkipReason::NullKey);
                             return Ok(());
                         }
                         let row = key.map(|key| view.get(context, &key)).transpose()?.flatten();
@@ -223,6 +224,7 @@ impl<K: Key, A: Value, B: Datum, R: Send + Sync + 'static> RecordOperator<K, A> 
         let value = record.value.as_non_null().filter(|_| record.key.is_some() || self.is_left_join);
         let Some(value) = value else {
             context.drop_record();
+            context.report_null_key(record);
             return Ok(());
         };
         let record = record.with_value(value);

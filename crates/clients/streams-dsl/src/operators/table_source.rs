@@ -102,6 +102,7 @@ impl<K: Key, V: Datum, E: Value<NonNull = V>> RecordOperator<K, E> for TableSour
         let Record { value, timestamp, headers, .. } = record;
         let (Some(key), new) = (record.key, value.as_non_null()) else {
             context.drop_record();
+            context.report_null_key(record);
             return Ok(());
         };
         let (old, is_latest) = match &self.table_store {
@@ -120,6 +121,7 @@ impl<K: Key, V: Datum, E: Value<NonNull = V>> RecordOperator<K, E> for TableSour
                 let old = if self.sends_old_values { versions.get(context, key)? } else { None };
                 let Some(is_latest) = versions.put(context, key, new, timestamp) else {
                     context.drop_record();
+                    context.report_skip(crate::SkipReason::Late);
                     return Ok(());
                 };
                 (old, is_latest)

@@ -4,11 +4,13 @@
 //! call downstream operators. It cannot be called again in the meantime, because a topology has no cycles.
 
 use crate::buffered_change::BufferedChange;
+use crate::datum::Value;
 use crate::error::TaskError;
 use crate::output::{Output, RecordEnvelope};
 use crate::record::{Change, Headers, Record};
 use crate::runtime::cache::RecordCache;
 use crate::runtime::graph::StoreSpec;
+use crate::skipped::SkipReason;
 use crate::store::TransactionalStore;
 use crate::window::to_clamped_millis;
 use std::any::Any;
@@ -97,6 +99,19 @@ impl TaskContext<'_> {
     /// Counts a record that was dropped because it was late or lacked a required key.
     pub(crate) fn drop_record(&mut self) {
         *self.dropped_records += 1;
+    }
+
+    /// Reports why a record is missing from the results. Unlike [`TaskContext::drop_record`], which counts as Kafka
+    /// Streams' `dropped-records-total` does, this is not called for stale responses or for records without a value.
+    pub(crate) fn report_skip(&mut self, reason: SkipReason) {
+        self.output.report_skip(reason);
+    }
+
+    /// Reports a dropped record if it has a value but no key.
+    pub(crate) fn report_null_key<K, V: Value>(&mut self, record: Record<'_, K, V>) {
+        if record.key.is_none() && record.value.as_non_null().is_some() {
+            self.report_skip(SkipReason::NullKey);
+        }
     }
 
     /// Returns the destination, timestamp and headers for a changelog record. The destination is this task's partition

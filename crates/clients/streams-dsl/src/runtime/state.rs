@@ -197,7 +197,7 @@ impl SegmentedStore {
     }
 
     /// Returns the earliest timestamp within the retention period.
-    fn min_retained_time(self, context: &TaskContext<'_>) -> i64 {
+    pub(crate) fn min_retained_time(self, context: &TaskContext<'_>) -> i64 {
         (context.operator_clocks[self.max_timestamp_clock] - self.retention_ms + 1).max(0)
     }
 

@@ -4,7 +4,7 @@
 //! contains uncommitted data, and a store that falls behind catches up by replaying its changelog.
 
 use super::{SharedAppState, Worker};
-use crate::dead_letters::{DeadLetter, ErrorPolicy};
+use crate::dead_letters::{DeadLetter, ErrorPolicy, FailureKind};
 use crate::error::Error;
 use crate::options::ProcessingGuarantee;
 use crate::task_id::TaskId;
@@ -14,6 +14,7 @@ use client::{
 };
 use record::Header;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use tokio::time::{Duration, Instant};
 
 /// The producer's `transaction.timeout.ms`, which has the same value as in Kafka Streams. If a thread dies in the
@@ -31,12 +32,24 @@ impl SharedAppState {
         let options = ProducerOptions { transactional, buffer_bytes, ..ProducerOptions::default() };
         Ok(Producer::new(client.clone(), options).await?)
     }
+
+    /// Applies `DeadLetterOptions::format_internal_value` if the record was read from an internal topic.
+    fn with_readable_value(&self, mut dead_letter: DeadLetter) -> DeadLetter {
+        if self.internal.contains_key(dead_letter.topic.as_str())
+            && let Some(format) = self.options.dead_letters.format_internal_value
+            && let Some(readable) = dead_letter.value.as_deref().and_then(format)
+        {
+            dead_letter.value = Some(readable);
+        }
+        dead_letter
+    }
 }
 
 impl Worker {
     /// Sends a task's pending output.
     pub(super) async fn send_task_output(&mut self, id: TaskId) -> Result<(), Error> {
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(()) };
+        task.count_deferred_skips();
         if task.task.output().records().len() == 0 && task.dead_letters.is_empty() {
             return Ok(());
         }
@@ -87,41 +100,63 @@ impl Worker {
         Ok(())
     }
 
-    /// Applies the error policy to a task's records that could not be decoded or processed.
+    /// Applies the error policy to a task's records that were late or could not be decoded or processed.
     async fn send_dead_letters(&mut self, id: TaskId) -> Result<(), Error> {
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(()) };
+        let shared = Arc::clone(&self.shared);
+        let SharedAppState { application, options, counters, .. } = &*shared;
         for dead_letter in std::mem::take(&mut task.dead_letters) {
-            let DeadLetter { topic, partition, offset, reason: message, .. } = &dead_letter;
-            let SharedAppState { options, counters, .. } = &*self.shared;
-            let (policy, counter) = match dead_letter.is_decode_error {
-                true => (&options.on_decode_error, &counters.decode_errors),
-                false => (&options.failed, &counters.failed),
+            let policy = match dead_letter.kind {
+                FailureKind::Decoding => {
+                    counters.decode_errors.add(1);
+                    &options.on_decode_error
+                }
+                FailureKind::Processing => {
+                    counters.failed.add(1);
+                    &options.failed
+                }
+                FailureKind::Late => options.on_late_record.as_ref().unwrap_or(&ErrorPolicy::Skip),
             };
-            counter.add(1);
-            match policy {
-                ErrorPolicy::Stop => {
-                    let (topic, message) = (topic.clone(), message.clone());
-                    return Err(Error::Record { topic, partition: *partition, offset: *offset, message });
-                }
-                ErrorPolicy::Skip => {
-                    tracing::warn!("skipping the record in {topic}-{partition} at offset {offset}: {message}")
-                }
-                to_topic @ ErrorPolicy::DeadLetter(_) => {
-                    let name = to_topic
-                        .dead_letter_topic(&self.shared.application)
-                        .expect("the dead-letter policy has a topic");
-                    tracing::warn!(
-                        "sending the record in {topic}-{partition} at offset {offset} to dead-letter topic {name}: {message}"
-                    );
-                    if !self.dead_letter_topics.contains(&name) {
-                        topics::ensure_single_partition_topic(&self.client, &name, &[], options).await?;
-                        self.dead_letter_topics.insert(name.clone());
-                    }
-                    dead_letter.send(&self.producer, &name).await?;
-                }
+            let DeadLetter { topic, partition, offset, reason: message, .. } = &dead_letter;
+            if *policy == ErrorPolicy::Stop {
+                let (topic, message) = (topic.clone(), message.clone());
+                return Err(Error::Record { topic, partition: *partition, offset: *offset, message });
             }
+            let destination = match policy.dead_letter_topic(application) {
+                Some(name) => self.ensure_dead_letter_topic(&name).await?.then_some(name),
+                None => None,
+            };
+            let Some(name) = destination else {
+                tracing::warn!(%application, "skipping the record in {topic}-{partition} at offset {offset}: {message}");
+                continue;
+            };
+            tracing::warn!(
+                "sending the record in {topic}-{partition} at offset {offset} to dead-letter topic {name}: {message}"
+            );
+            let dead_letter = shared.with_readable_value(dead_letter);
+            dead_letter.send(&self.producer, &name, options.dead_letters.copies_records).await?;
         }
         Ok(())
+    }
+
+    /// Creates a dead-letter topic on first use. Returns `false` if the topic is optional and the cluster refused to
+    /// create it.
+    async fn ensure_dead_letter_topic(&mut self, name: &str) -> Result<bool, Error> {
+        if let Some(exists) = self.dead_letter_topics.get(name) {
+            return Ok(*exists);
+        }
+        let options = &self.shared.options;
+        let configs = &options.dead_letters.topic_configs;
+        let exists = match topics::ensure_single_partition_topic(&self.client, name, configs, options).await {
+            Ok(()) => true,
+            Err(error) if options.dead_letters.is_topic_optional && !error.is_recoverable() => {
+                tracing::warn!(%error, "failed to create dead-letter topic {name}; skipped records are only logged");
+                false
+            }
+            Err(error) => return Err(error),
+        };
+        self.dead_letter_topics.insert(name.to_owned(), exists);
+        Ok(exists)
     }
 
     /// Returns whether there is something to commit and either the commit interval has elapsed or a limit on
@@ -160,6 +195,9 @@ impl Worker {
             }
         }
         self.tasks.values_mut().filter(|task| task.is_dirty).for_each(|task| task.commit_local_state());
+        if let Some(counters) = &self.shared.options.skip_counters {
+            self.tasks.values_mut().for_each(|task| counters.merge(&task.take_skip_counts()));
+        }
         self.failure_tracker.on_commit(&self.tasks);
         self.shared.counters.commits.add(1);
         self.last_committed_at = Some(Instant::now());

@@ -40,6 +40,7 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SessionWindowAggregate
     fn process(&mut self, context: &mut TaskContext<'_>, record: Record<'_, K, V>) -> ProcessResult {
         let Some(key) = record.key else {
             context.drop_record();
+            context.report_null_key(record);
             return Ok(());
         };
         let at = record.timestamp;
@@ -51,6 +52,7 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SessionWindowAggregate
         let end = found.iter().map(|session| session.end).fold(at.0, i64::max);
         if end < closed {
             context.drop_record();
+            context.report_skip(crate::SkipReason::Late);
             return self.close_sessions(context, closed);
         }
         let is_new = (start, end) == (at.0, at.0);

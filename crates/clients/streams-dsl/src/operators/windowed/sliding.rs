@@ -38,6 +38,7 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SlidingWindowAggregate
     fn process(&mut self, context: &mut TaskContext<'_>, record: Record<'_, K, V>) -> ProcessResult {
         let (Some(key), Some(_)) = (record.key, record.value.as_non_null()) else {
             context.drop_record();
+            context.report_null_key(record);
             return Ok(());
         };
         let SlidingWindows { difference_ms, grace_ms } = self.windows;
@@ -45,6 +46,7 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SlidingWindowAggregate
         let at = record.timestamp.0;
         if at + difference_ms < close_time {
             context.drop_record();
+            context.report_skip(crate::SkipReason::Late);
             return Ok(());
         }
         let event = Event { record, key, row: &self.parts.encode_key(key), close_time };
@@ -163,6 +165,7 @@ impl<K: Key, V: Value, A: Datum> SlidingWindowAggregate<K, V, A> {
         let end = start + self.windows.difference_ms;
         if end < event.close_time {
             context.drop_record();
+            context.report_skip(crate::SkipReason::Late);
             return Ok(());
         }
         let update = WindowUpdate { start, end, previous };

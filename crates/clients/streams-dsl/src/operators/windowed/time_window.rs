@@ -19,6 +19,7 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for TimeWindowAggregate<K,
     fn process(&mut self, context: &mut TaskContext<'_>, record: Record<'_, K, V>) -> ProcessResult {
         let Some(key) = record.key else {
             context.drop_record();
+            context.report_null_key(record);
             return Ok(());
         };
         let (parts, size_ms) = (&self.parts, self.windows.size_ms);
@@ -27,6 +28,7 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for TimeWindowAggregate<K,
         for start in self.windows.window_starts(record.timestamp.0) {
             if start + size_ms <= closed {
                 context.drop_record();
+                context.report_skip(crate::SkipReason::Late);
                 continue;
             }
             let previous = parts
