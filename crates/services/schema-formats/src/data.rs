@@ -1,6 +1,7 @@
 //! Converts between record data and JSON, using the schema that the data references.
 
-use crate::avro::JsonForm;
+use crate::avro::{JsonForm, Value};
+use crate::memory_budget::MemoryBudget;
 use crate::parsing::ValidationError;
 use crate::registry::{Guid, RegistryState, SchemaVersion};
 use crate::schema::Schema;
@@ -21,7 +22,8 @@ impl Schema {
     pub fn decode(&self, data: &[u8], form: JsonForm) -> Result<Json, ValidationError> {
         match self {
             Schema::Avro(schema) if schema.is_plain_bytes() => {
-                Ok(data.iter().copied().map(char::from).collect::<String>().into())
+                MemoryBudget::default().reserve(2 * data.len())?;
+                Ok(schema.to_json(&Value::Bytes(data.to_vec()), form))
             }
             Schema::Avro(schema) => Ok(schema.to_json(&schema.decode(data)?, form)),
             Schema::Json(_) => serde_json::from_slice(data)
@@ -40,16 +42,11 @@ impl Schema {
     /// Returns an error if the JSON does not match the schema.
     pub fn encode(&self, json: &Json, form: JsonForm) -> Result<Vec<u8>, ValidationError> {
         match self {
-            Schema::Avro(schema) if schema.is_plain_bytes() => {
-                let text =
-                    json.as_str().ok_or_else(|| ValidationError("expected the bytes as a JSON string".to_owned()))?;
-                text.chars()
-                    .map(|c| {
-                        u8::try_from(u32::from(c))
-                            .map_err(|_| ValidationError(format!("character {c} is out of range for a byte")))
-                    })
-                    .collect()
-            }
+            // Encode with the schema, which applies a logical type such as `decimal`, and remove the length prefix.
+            Schema::Avro(schema) if schema.is_plain_bytes() => match schema.decode(&schema.encode(json, form)?)? {
+                Value::Bytes(bytes) => Ok(bytes),
+                _ => unreachable!("the type bytes should decode to bytes"),
+            },
             Schema::Avro(schema) => schema.encode(json, form),
             Schema::Json(schema) => {
                 schema.validate(json)?;
@@ -131,6 +128,15 @@ impl SchemaRecordDecoder {
 mod tests {
     use crate::avro::JsonForm;
     use crate::{Schema, SchemaType};
+
+    /// Regression test: a decimal that is a whole key or value was written as its text.
+    #[test]
+    fn top_level_avro_decimal_is_written_as_its_unscaled_bytes() {
+        let text = r#"{"type": "bytes", "logicalType": "decimal", "precision": 8, "scale": 2}"#;
+        let schema = Schema::parse(SchemaType::Avro, text, &[]).expect("the schema should parse");
+        assert_eq!(schema.encode(&"12.50".into(), JsonForm::HumanReadable).expect("a decimal"), [0x04, 0xe2]);
+        assert_eq!(schema.decode(&[0x04, 0xe2], JsonForm::HumanReadable).expect("a decimal"), "12.50");
+    }
 
     /// Regression test: the last digit of a very long JSON number used to change each time it was decoded and encoded.
     #[test]

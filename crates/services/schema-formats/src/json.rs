@@ -59,6 +59,15 @@ impl Schema {
         self.print(true)
     }
 
+    /// Returns the target of the `$ref` value `reference` and the index of the document that contains the target.
+    /// `document` is the index of the document that contains the reference. The schema itself has index 0, so the
+    /// reference `#` in document 0 is the whole schema. Returns `None` if the target does not exist.
+    #[must_use]
+    pub fn resolve_reference(&self, document: usize, reference: &str) -> Option<(usize, &Json)> {
+        self.documents.get(document)?;
+        self.resolve_ref(document, reference).ok().map(|target| (target.document_index, target.json))
+    }
+
     /// Validates a value.
     ///
     /// # Errors

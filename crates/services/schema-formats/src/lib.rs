@@ -9,6 +9,7 @@ pub mod data;
 mod id_validation;
 mod incompatibility;
 pub mod json;
+mod memory_budget;
 pub mod openapi;
 mod parsing;
 pub mod protobuf;

@@ -4,6 +4,7 @@
 //! the compatibility rules are implemented here.
 
 mod compatibility;
+mod decode;
 mod describe;
 mod print;
 mod well_known;
@@ -99,17 +100,13 @@ impl Schema {
         None
     }
 
-    /// Decodes a message to JSON.
+    /// Decodes a message to JSON. A `google.protobuf.Any` whose type the schema does not define becomes
+    /// `{"@type": URL, "value": BASE64}`.
     ///
     /// # Errors
-    /// Returns an error if there is no message at `indexes` or the bytes are malformed.
+    /// Returns an error if there is no message at `indexes` or the bytes are malformed or need too much memory.
     pub fn decode(&self, indexes: &[usize], bytes: &[u8]) -> Result<Json, ValidationError> {
-        let message = self.message_at(indexes)?;
-        let message = DynamicMessage::decode(message, bytes).map_err(|error| ValidationError(error.to_string()))?;
-        let options = prost_reflect::SerializeOptions::new().use_proto_field_name(true).skip_default_fields(false);
-        message
-            .serialize_with_options(serde_json::value::Serializer, &options)
-            .map_err(|error| ValidationError(error.to_string()))
+        decode::decode_to_json(self.message_at(indexes)?, bytes)
     }
 
     /// Encodes a message from JSON.

@@ -197,6 +197,9 @@ impl Expr {
     fn eval_within_budget(&self, row: &[Value]) -> Option<Value> {
         let budget = EvalBudget::default();
         let value = self.eval(EvalScope { row, lambda_arguments: &[], budget: &budget }).into_owned();
+        if budget.has_failed() {
+            crate::skipped::report_failed_expression();
+        }
         (!budget.is_exceeded()).then_some(value)
     }
 
@@ -255,7 +258,8 @@ impl Expr {
             },
             ExprKind::IsNull(a) => Value::Boolean(a.eval(scope).is_null()),
             ExprKind::Arithmetic(operator, a, b) => {
-                eval_arithmetic(*operator, &a.eval(scope), &b.eval(scope), &self.ty).unwrap_or_default()
+                eval_arithmetic(*operator, &a.eval(scope), &b.eval(scope), &self.ty)
+                    .unwrap_or_else(|| scope.budget.fail())
             }
             ExprKind::Negate(a) => match &*a.eval(scope) {
                 Value::Int(number) => Value::Int(number.wrapping_neg()),
@@ -299,7 +303,7 @@ impl Expr {
                 // Check the result's size against the evaluation budget before casting. The result can be much larger
                 // than the input, because a cast can add fields to every struct in an array.
                 value if scope.budget.try_allocate(value_size_bytes(&value, &self.ty, VALUE_BYTES_MAX)) => {
-                    cast(&value, &a.ty, &self.ty).unwrap_or_default()
+                    cast(&value, &a.ty, &self.ty).unwrap_or_else(|| scope.budget.fail())
                 }
                 _ => Value::Null,
             },
@@ -328,7 +332,10 @@ impl Expr {
                 if has_null || !scope.budget.try_allocate((function.result_bytes)(&arguments)) {
                     return Value::Null;
                 }
-                (function.eval)(&arguments, &self.ty).unwrap_or_default()
+                match (function.eval)(&arguments, &self.ty) {
+                    None if function.is_null_a_failure(&arguments) => scope.budget.fail(),
+                    result => result.unwrap_or_default(),
+                }
             }
             ExprKind::Now(Clock(now)) => match self.ty {
                 Type::Int => Value::Int(now().div_euclid(86_400_000) as i32),
@@ -346,6 +353,27 @@ impl Expr {
             _ => unreachable!("all other expression kinds should have been evaluated by the caller"),
         }
     }
+}
+
+/// Evaluates the columns of a result row and appends them to `values`. Fails as soon as the row is too large.
+pub(crate) fn eval_result_row(
+    columns: &[Expr],
+    row: &[Value],
+    values: &mut Vec<Value>,
+) -> std::result::Result<(), streams_dsl::TaskError> {
+    let mut size = 0;
+    values.reserve(columns.len());
+    for column in columns {
+        let value = column.eval_or_null(row);
+        size += value_size_bytes(&value, &column.ty, VALUE_BYTES_MAX);
+        if size > VALUE_BYTES_MAX {
+            let limit = VALUE_BYTES_MAX >> 20;
+            let reason = format!("a result row is larger than {limit} MiB; select fewer or smaller columns");
+            return Err(streams_dsl::TaskError::Result(reason));
+        }
+        values.push(value);
+    }
+    Ok(())
 }
 
 fn eval_all(parts: &[Expr], scope: EvalScope<'_>) -> Vec<Value> {

@@ -78,10 +78,10 @@ fn infer_value_layout(registered: Option<(Format, Type)>, values: &[&[u8]]) -> S
 /// Infers the format and SQL type of sample keys or values from their registered schemas. Returns `None` if any sample
 /// does not refer to a registered schema.
 fn infer_from_schemas(registry: &Registry, samples: &[&[u8]]) -> Option<(Format, Type)> {
-    let read: Vec<_> = samples.iter().map(|sample| registry.decode_to_json(sample)).collect::<Option<_>>()?;
+    let read: Vec<_> = samples.iter().map(|sample| registry.decode_to_json(sample, None)).collect::<Option<_>>()?;
     let format = read.first()?.0.format_name();
     let types = read.iter().map(|(codec, _)| codec.shape.to_type(NameCase::Upper));
-    let ty = types.reduce(|all, ty| ty.common_supertype(&all).unwrap_or(all))?;
+    let ty = types.reduce(|all, ty| merge_types(&ty, &all))?;
     // A JSON Schema does not have to list an object's properties. If it lists none, infer the fields from the sample
     // data.
     let texts: Vec<&[u8]> = read.iter().map(|(_, text)| text.as_bytes()).collect();
@@ -114,11 +114,44 @@ fn infer_fields(samples: &[&[u8]]) -> Option<Vec<(String, Type)>> {
         if reader.peek() != b'{' {
             return None;
         }
-        ty = ty.common_supertype(&infer_type(&mut reader, 0)?).unwrap_or(ty);
+        ty = merge_types(&ty, &infer_type(&mut reader, 0)?);
     }
-    match ty {
+    match null_to_string(&ty) {
         Type::Struct(fields) if !fields.is_empty() => Some(fields.to_vec()),
         _ => None,
+    }
+}
+
+/// Returns a type that can hold the values of both types. Only the fields or elements whose types conflict become
+/// strings. The fields of `b` come first.
+fn merge_types(a: &Type, b: &Type) -> Type {
+    match (a, b) {
+        (Type::Array(a), Type::Array(b)) => Type::array(merge_types(a, b)),
+        (Type::Struct(a), Type::Struct(b)) => {
+            let mut fields = b.to_vec();
+            for (name, ty) in a.iter() {
+                match fields.iter_mut().find(|(known, _)| known == name) {
+                    Some((_, known)) => *known = merge_types(ty, known),
+                    None => fields.push((name.clone(), ty.clone())),
+                }
+            }
+            Type::Struct(fields.into())
+        }
+        _ => a.common_supertype(b).unwrap_or(Type::String),
+    }
+}
+
+/// Replaces the unknown type of values that were null in every sample with `STRING`.
+fn null_to_string(ty: &Type) -> Type {
+    match ty {
+        Type::Null => Type::String,
+        Type::Array(item) => Type::array(null_to_string(item)),
+        Type::Struct(fields) => {
+            let fields: Vec<(String, Type)> =
+                fields.iter().map(|(name, ty)| (name.clone(), null_to_string(ty))).collect();
+            Type::Struct(fields.into())
+        }
+        other => other.clone(),
     }
 }
 
@@ -137,20 +170,18 @@ fn infer_type(reader: &mut Reader<'_>, depth: u32) -> Option<Type> {
             _ => Type::String,
         });
     }
-    // Values with conflicting or unknown types are read as strings.
-    let known = |ty: Type| if ty == Type::Null { Type::String } else { ty };
     if first == b'[' {
         let mut ty = Type::Null;
         let read = reader.for_each_element(|reader| {
             let item = infer_type(reader, depth + 1).ok_or(crate::json::InvalidJson)?;
-            ty = ty.common_supertype(&item).unwrap_or(Type::String);
+            ty = merge_types(&ty, &item);
             Ok(())
         });
-        return read.ok().map(|()| Type::array(known(ty)));
+        return read.ok().map(|()| Type::array(ty));
     }
     let mut fields: Vec<(String, Type)> = Vec::new();
     let read = reader.for_each_field(|name, reader| {
-        let ty = known(infer_type(reader, depth + 1).ok_or(crate::json::InvalidJson)?);
+        let ty = infer_type(reader, depth + 1).ok_or(crate::json::InvalidJson)?;
         let name = name.to_uppercase();
         if !fields.iter().any(|(known, _)| *known == name) {
             fields.push((name, ty));
@@ -163,6 +194,15 @@ fn infer_type(reader: &mut Reader<'_>, depth: u32) -> Option<Type> {
 #[cfg(test)]
 mod tests {
     use super::infer_source;
+
+    /// Regression test: a sample was ignored entirely if one of its fields was null or had a different type.
+    #[test]
+    fn fraction_is_seen_in_sample_with_conflicting_field() {
+        let first: &[u8] = br#"{"price": 1, "n": 1, "id": 1}"#;
+        let second: &[u8] = br#"{"price": 1.5, "n": null, "id": "a"}"#;
+        let found = infer_source("S", "s", &[(None, Some(first)), (None, Some(second))], None);
+        assert_eq!(found.format_columns(), "`PRICE` DOUBLE, `N` BIGINT, `ID` STRING");
+    }
 
     #[test]
     fn columns_are_inferred_from_samples() {

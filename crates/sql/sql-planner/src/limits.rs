@@ -18,6 +18,10 @@ pub(crate) const EXPRESSION_SIZE_MAX: usize = 200_000;
 pub(crate) const MAX_SUBSTITUTED_BYTES: usize = 1 << 20;
 /// Maximum size in bytes of the values that one evaluation of an expression holds at a time.
 pub(crate) const VALUE_BYTES_MAX: usize = 64 << 20;
+/// Maximum combined size in bytes of the key and value of a record that a continuous query reads.
+pub(crate) const RECORD_BYTES_MAX: usize = 16 << 20;
+/// Maximum size in bytes of the results that one input record produces in a push query.
+pub(crate) const PUSH_RESULTS_BYTES_MAX: usize = 128 << 20;
 /// Maximum total size in bytes of the values that one evaluation creates. Bounds the running time of nested lambdas.
 const MAX_TOTAL_ALLOCATED_BYTES: u64 = 4 << 30;
 /// Number of bytes added to the size of each created value when it is counted toward `MAX_TOTAL_ALLOCATED_BYTES`.
@@ -51,9 +55,21 @@ pub(crate) fn check_type(at: usize, ty: &Type) -> Result<()> {
 pub(crate) struct EvalBudget {
     memory: Cell<usize>,
     total_allocated_bytes: Cell<u64>,
+    has_failed: Cell<bool>,
 }
 
 impl EvalBudget {
+    /// Records that a part of the expression has failed, and returns the `NULL` that replaces its value.
+    pub(crate) fn fail(&self) -> Value {
+        self.has_failed.set(true);
+        Value::Null
+    }
+
+    /// Returns whether a part of the expression has failed or the budget is exceeded.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.has_failed.get() || self.is_exceeded()
+    }
+
     pub(crate) fn is_exceeded(&self) -> bool {
         self.total_allocated_bytes.get() > MAX_TOTAL_ALLOCATED_BYTES
     }

@@ -84,3 +84,14 @@ CREATE STREAM o WITH (VALUE_SCHEMA_ID = 1) AS SELECT tip FROM r;
 ! select the fields of the schema
 CREATE STREAM o WITH (VALUE_FORMAT = 'PROTOBUF') AS SELECT ARRAY[ARRAY[fare]] AS fares FROM r;
 ! cannot represent a column name or type
+
+# JSON Schema allOf and references become columns
+= j-value JSON {"allOf": [{"$ref": "#/$defs/base"}, {"properties": {"price": {"type": "number"}}}], "$defs": {"base": {"type": "object", "properties": {"id": {"allOf": [{"type": "integer"}]}}}}}
+CREATE STREAM j WITH (KAFKA_TOPIC = 'j', VALUE_FORMAT = 'JSON_SR');
+: J `ID` BIGINT, `PRICE` DOUBLE
+
+# an Avro decimal can be a key
+CREATE STREAM d (k DECIMAL(6, 2) KEY, n INT) WITH (KAFKA_TOPIC = 'd', KEY_FORMAT = 'AVRO', VALUE_FORMAT = 'JSON');
+CREATE STREAM o AS SELECT k, AS_VALUE(k) AS v FROM d;
+< d 12.50 {"N":1}
+> O 12.50 {"V":12.50}

@@ -1,9 +1,10 @@
 //! Decodes Avro's binary encoding using the writer schema.
 //!
-//! The input is untrusted: lengths are checked against the remaining bytes, and nesting depth and value count are
-//! bounded.
+//! The input is untrusted: lengths are checked against the remaining bytes, and nesting depth, value count and
+//! memory are bounded.
 
 use super::{MAX_DEPTH, NamedTypeBody, Schema, TypeKind, TypeNode, Value};
+use crate::memory_budget::{MemoryBudget, VALUE_BYTES};
 use crate::parsing::ValidationError;
 
 /// A decoder may read one value per input byte, plus this many additional values. The limit is needed because some
@@ -16,7 +17,9 @@ pub(super) fn decode(schema: &Schema, bytes: &[u8]) -> Result<Value, ValidationE
 
 /// Decodes a value of a type within the schema.
 pub(super) fn decode_node(schema: &Schema, node: &TypeNode, bytes: &[u8]) -> Result<Value, ValidationError> {
-    let mut decoder = Decoder { schema, remaining: bytes, remaining_value_budget: bytes.len() + EMPTY_VALUES_MAX };
+    let (remaining_value_budget, mut memory) = (bytes.len() + EMPTY_VALUES_MAX, MemoryBudget::default());
+    memory.reserve(bytes.len())?;
+    let mut decoder = Decoder { schema, remaining: bytes, remaining_value_budget, memory };
     let value = decoder.read_value(node, 0)?;
     match decoder.remaining.len() {
         0 => Ok(value),
@@ -30,6 +33,7 @@ struct Decoder<'a> {
     schema: &'a Schema,
     remaining: &'a [u8],
     remaining_value_budget: usize,
+    memory: MemoryBudget,
 }
 
 impl<'a> Decoder<'a> {
@@ -40,6 +44,7 @@ impl<'a> Decoder<'a> {
         self.remaining_value_budget = self.remaining_value_budget.checked_sub(1).ok_or_else(|| {
             ValidationError("the data has too many values that take zero bytes, such as nulls".to_owned())
         })?;
+        self.memory.reserve(VALUE_BYTES)?;
         Ok(match &node.kind {
             TypeKind::Null => Value::Null,
             TypeKind::Boolean => match self.take(1)?[0] {
@@ -81,11 +86,13 @@ impl<'a> Decoder<'a> {
         let schema = self.schema;
         match &schema.names[name_index].body {
             NamedTypeBody::Record { fields, .. } => {
+                self.memory.reserve(fields.iter().map(|field| field.name.len()).sum())?;
                 let fields = fields.iter().map(|field| self.read_value(&field.node, depth + 1));
                 Ok(Value::Record(fields.collect::<Result<_, _>>()?))
             }
             NamedTypeBody::Enum { symbols, .. } => {
                 let index = self.read_index("symbol", symbols.len())?;
+                self.memory.reserve(2 * symbols[index].len())?;
                 Ok(Value::Enum(symbols[index].clone()))
             }
             NamedTypeBody::Fixed { size } => Ok(Value::Bytes(self.take(*size)?.to_vec())),

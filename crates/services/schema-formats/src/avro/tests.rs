@@ -185,3 +185,14 @@ fn recursive_defaults_are_rejected() {
     let record = json!({"type": "record", "name": "R", "fields": [{"name": "r", "type": "R", "default": {}}]});
     assert!(schema(&record).encode(&json!({}), JsonForm::Plain).is_err());
 }
+
+#[test]
+fn data_that_expands_beyond_memory_limit_is_rejected() {
+    let item = json!({"type": "record", "name": "R", "fields": [{"name": "n".repeat(100_000), "type": "null"}]});
+    let text = json!({"type": "array", "items": item}).to_string();
+    let schema = crate::Schema::parse(crate::SchemaType::Avro, &text, &[]).expect("the schema should parse");
+    assert!(schema.decode(&[2, 0], JsonForm::Plain).is_ok());
+    let two_thousand_items = [0xa0, 0x1f, 0];
+    let error = schema.decode(&two_thousand_items, JsonForm::Plain).expect_err("the data should be rejected");
+    assert!(error.to_string().contains("MiB of memory"), "{error}");
+}

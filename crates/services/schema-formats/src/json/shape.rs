@@ -158,7 +158,7 @@ impl Schema {
         Err(ValidationError("a $ref refers to itself".to_owned()))
     }
 
-    fn resolve_ref(&self, from: usize, reference: &str) -> Result<Subschema<'_>, ValidationError> {
+    pub(super) fn resolve_ref(&self, from: usize, reference: &str) -> Result<Subschema<'_>, ValidationError> {
         let (name, fragment) = reference.split_once('#').unwrap_or((reference, ""));
         let is_match = |document_index: &super::Document| {
             document_index.name == name || document_index.json.get("$id").and_then(Json::as_str) == Some(name)

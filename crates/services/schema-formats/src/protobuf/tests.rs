@@ -54,3 +54,36 @@ fn protobuf_message_round_trips_through_json() {
     assert!(schema.encode(&[1, 1], &json!({"y": "a"})).is_err());
     assert!(schema.decode(&[2], &bytes).is_err());
 }
+
+fn length_delimited(number: u8, payload: &[u8]) -> Vec<u8> {
+    let mut bytes = vec![(number << 3) | 2];
+    prost::encoding::encode_varint(payload.len() as u64, &mut bytes);
+    bytes.extend_from_slice(payload);
+    bytes
+}
+
+#[test]
+fn well_known_types_without_json_form_are_decoded() {
+    let text = r#"syntax = "proto3"; import "google/protobuf/any.proto"; import "google/protobuf/struct.proto";
+        message Event { google.protobuf.Any data = 1; google.protobuf.Value number = 2; int32 n = 3; }"#;
+    let schema = Schema::parse(text, &[]).expect("the schema should parse");
+    let decode = |bytes: &[u8]| schema.decode(&[0], bytes).expect("the message should be decoded");
+    let any = |url: &str, payload: &[u8]| {
+        length_delimited(1, &[length_delimited(1, url.as_bytes()), length_delimited(2, payload)].concat())
+    };
+    assert_eq!(decode(&any("x/shop.Order", &[8, 7]))["data"], json!({"@type": "x/shop.Order", "value": "CAc="}));
+    assert_eq!(decode(&any("x/Event", &[24, 7]))["data"], json!({"@type": "x/Event", "n": 7}));
+    let not_a_number = [&[0x11][..], &f64::NAN.to_le_bytes()[..]].concat();
+    assert_eq!(decode(&length_delimited(2, &not_a_number))["number"], json!({"number_value": "NaN"}));
+    let nested = (0..20).fold(Vec::new(), |inner, _| any("x/Event", &inner));
+    assert!(decode(&nested).to_string().contains(r#""value":"#), "the innermost messages should stay packed");
+}
+
+#[test]
+fn message_that_expands_beyond_memory_limit_is_rejected() {
+    let text = "syntax = \"proto3\"; message A { repeated int32 n = 1; }";
+    let schema = Schema::parse(text, &[]).expect("the schema should parse");
+    assert!(schema.decode(&[0], &length_delimited(1, &vec![1; 20_000])).is_ok());
+    let error = schema.decode(&[0], &length_delimited(1, &vec![1; 3_000_000])).expect_err("too large");
+    assert!(error.to_string().contains("MiB of memory"), "{error}");
+}

@@ -53,8 +53,8 @@ impl SchemaCodec {
     }
 
     /// Decodes a key or value, without its schema ID prefix, to JSON. Returns `None` if the data was not written with
-    /// this schema.
-    pub(super) fn decode_to_json(&self, data: &[u8]) -> Option<String> {
+    /// this schema. `target` is the SQL type that the JSON will be read as, if it is known.
+    pub(super) fn decode_to_json(&self, data: &[u8], target: Option<&Type>) -> Option<String> {
         let decoded = match &*self.schema {
             // Return JSON Schema data unchanged, because parsing and reprinting it would round long decimals.
             Schema::Json(_) => return String::from_utf8(data.to_vec()).ok(),
@@ -62,43 +62,46 @@ impl SchemaCodec {
             Schema::Protobuf(schema) => schema.decode(&self.message, data),
         };
         let mut text = String::with_capacity(2 * data.len());
-        self.read_node(&decoded.ok()?, &self.shape, &mut text)?;
+        // Only Avro's promotions depend on the target type.
+        let target = target.filter(|_| self.schema.kind() == SchemaType::Avro);
+        self.read_node(&decoded.ok()?, &self.shape, target, &mut text)?;
         Some(text)
     }
 
-    fn read_node(&self, json: &Json, shape: &SchemaShape, to: &mut String) -> Option<()> {
+    fn read_node(&self, json: &Json, shape: &SchemaShape, target: Option<&Type>, to: &mut String) -> Option<()> {
         match (shape, json) {
             (SchemaShape::Array(item), Json::Array(items)) => {
                 to.push('[');
                 for json in items {
                     write_separator(to);
-                    self.read_node(json, item, to)?;
+                    self.read_node(json, item, target.and_then(element_type), to)?;
                 }
                 to.push(']');
             }
             (SchemaShape::Map(_, value), Json::Object(entries)) => {
-                self.read_object(entries.iter().map(|(key, json)| (key, json, &**value)), to)?;
+                to.push('{');
+                for (key, json) in entries {
+                    start_entry(key, to);
+                    self.read_node(json, value, target.and_then(element_type), to)?;
+                }
+                to.push('}');
             }
             (SchemaShape::Record(fields), _) if !json.is_null() => {
-                self.read_object(fields.iter().map(|field| (&field.name, &json[&field.name], &field.shape)), to)?;
+                to.push('{');
+                for (at, field) in fields.iter().enumerate() {
+                    start_entry(&field.name, to);
+                    let target = target.filter(|_| field.shape.may_contain_text_or_bytes());
+                    let target = target.and_then(|target| field_type(target, at, &field.name));
+                    self.read_node(&json[&field.name], &field.shape, target, to)?;
+                }
+                to.push('}');
             }
-            (SchemaShape::Scalar(ty), _) if !json.is_null() => scalar::decode_scalar(self.schema.kind(), json, ty, to)?,
+            (SchemaShape::Scalar(ty), _) if !json.is_null() => match scalar::promote_avro(json, ty, target) {
+                Some(text) => json::write_string(&text, to),
+                None => scalar::decode_scalar(self.schema.kind(), json, ty, to)?,
+            },
             _ => to.push_str(&json.to_string()),
         }
-        Some(())
-    }
-
-    fn read_object<'a>(
-        &self,
-        entries: impl Iterator<Item = (&'a String, &'a Json, &'a SchemaShape)>,
-        to: &mut String,
-    ) -> Option<()> {
-        to.push('{');
-        for (name, json, shape) in entries {
-            start_entry(name, to);
-            self.read_node(json, shape, to)?;
-        }
-        to.push('}');
         Some(())
     }
 
@@ -189,6 +192,21 @@ impl SchemaCodec {
         to.push('}');
         Ok(())
     }
+}
+
+fn element_type(collection: &Type) -> Option<&Type> {
+    match collection {
+        Type::Array(ty) | Type::Map(_, ty) => Some(&**ty),
+        _ => None,
+    }
+}
+
+/// Returns the type of the struct field that the schema's field `name` is read into. `at` is the field's position in
+/// the schema, which is usually also its position in the struct.
+fn field_type<'a>(record: &'a Type, at: usize, name: &str) -> Option<&'a Type> {
+    let Type::Struct(fields) = record else { return None };
+    let is_match = |field: &&(String, Type)| field.0.eq_ignore_ascii_case(name);
+    fields.get(at).filter(is_match).or_else(|| fields.iter().find(is_match)).map(|(_, ty)| ty)
 }
 
 /// Returns the index of the field that a column is written to. Prefers an exact name match, then a case-insensitive

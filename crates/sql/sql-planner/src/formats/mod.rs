@@ -161,7 +161,11 @@ impl SerdeLayout {
         let Format::SchemaBased(format) = self.format else { return self };
         let derived_schema = schema::derive_from_layout(format, &self, &subject, &options);
         let registry = registry.filter(|_| self.format.needs_registry()).cloned();
-        let schemas = TopicSchemas { registry, subject, options, derived_schema, target: Mutex::default() };
+        let sql_type = match &self.columns[..] {
+            [(_, ty)] if !self.wraps_single_value => ty.clone(),
+            columns => Type::Struct(columns.to_vec().into()),
+        };
+        let schemas = TopicSchemas { registry, subject, sql_type, options, derived_schema, target: Mutex::default() };
         SerdeLayout { schemas: Some(Arc::new(schemas)), ..self }
     }
 

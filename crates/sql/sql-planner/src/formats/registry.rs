@@ -8,6 +8,7 @@
 use super::codec::SchemaCodec;
 use super::schema::SchemaToRegister;
 use crate::error::FormatError;
+use crate::types::Type;
 use schema_formats::{Schema, SchemaType, wire_format};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -57,14 +58,14 @@ impl Registry {
     }
 
     /// Decodes a key or value and returns its codec and JSON text. Returns `None` if the bytes are not valid data for a
-    /// known schema.
-    pub(crate) fn decode_to_json(&self, bytes: &[u8]) -> Option<(Arc<SchemaCodec>, String)> {
+    /// known schema. `target` is the SQL type that the JSON will be read as, if it is known.
+    pub(crate) fn decode_to_json(&self, bytes: &[u8], target: Option<&Type>) -> Option<(Arc<SchemaCodec>, String)> {
         let (id, data) = wire_format::split_schema_id(bytes)?;
         let schema = self.schemas.schema_by_id(id).ok()??;
         let is_protobuf = schema.kind() == SchemaType::Protobuf;
         let (message, data) = if is_protobuf { wire_format::read_message_indexes(data)? } else { (Vec::new(), data) };
         let codec = self.get_or_create_codec((id, message), schema).ok()?;
-        let json = codec.decode_to_json(data)?;
+        let json = codec.decode_to_json(data, target)?;
         Some((codec, json))
     }
 
@@ -132,6 +133,8 @@ pub(crate) struct TopicSchemas {
     /// `derived_schema`.
     pub(super) registry: Option<Registry>,
     pub(super) subject: String,
+    /// The type of a whole key or value: a struct of the columns, or the type of a single unwrapped column.
+    pub(super) sql_type: Type,
     pub(crate) options: SchemaOptions,
     /// The schema derived from the columns. `None` if the format cannot represent them.
     pub(super) derived_schema: Option<SchemaToRegister>,
@@ -156,8 +159,8 @@ impl TopicSchemas {
     /// Decodes a key or value to JSON. Returns `None` if the bytes are invalid.
     pub(super) fn decode_to_json(&self, bytes: &[u8]) -> Option<String> {
         match &self.registry {
-            Some(registry) => registry.decode_to_json(bytes).map(|(_, json)| json),
-            None => self.resolve_write_codec().ok()?.codec.decode_to_json(bytes),
+            Some(registry) => registry.decode_to_json(bytes, Some(&self.sql_type)).map(|(_, json)| json),
+            None => self.resolve_write_codec().ok()?.codec.decode_to_json(bytes, None),
         }
     }
 

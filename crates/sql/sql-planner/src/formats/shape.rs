@@ -57,7 +57,7 @@ impl SchemaShape {
         let mut walk = SchemaTraversal::default();
         let shape = match schema {
             Schema::Avro(schema) => avro::from_avro(&parsed(schema.to_resolved_text())?, &mut walk),
-            Schema::Json(schema) => json::from_json_schema(&parsed(schema.to_json_text())?, &mut walk),
+            Schema::Json(schema) => json::from_json_schema(schema, &mut walk),
             Schema::Protobuf(schema) => {
                 let found = schema.find_message(message).ok_or("the schema does not define the requested message")?;
                 protobuf::message_shape(&found, &mut walk)
@@ -68,6 +68,11 @@ impl SchemaShape {
         } else {
             Ok(shape)
         }
+    }
+
+    /// Returns whether this is a string, bytes, or a nested shape.
+    pub(super) fn may_contain_text_or_bytes(&self) -> bool {
+        !matches!(self, SchemaShape::Scalar(ty) if !matches!(ty, Type::String | Type::Bytes))
     }
 
     /// Returns the SQL column type for this shape.

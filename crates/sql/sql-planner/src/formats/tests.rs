@@ -210,3 +210,35 @@ fn exponentially_expanding_schema_is_rejected() {
     let error = catalog.execute("CREATE STREAM r WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO')");
     assert!(error.expect_err("an oversized schema should be rejected").message.contains("more than 100000 nodes"));
 }
+
+/// Returns the values that a record of topic `r` is decoded to.
+fn decode_value(catalog: &Catalog, bytes: &[u8]) -> Option<Vec<crate::Value>> {
+    let mut values = Vec::new();
+    catalog.source("R").expect("declared").value.decode(bytes, |_| true, |_, value| values.push(value))?;
+    Some(values)
+}
+
+#[test]
+fn avro_values_are_promoted_to_column_types() {
+    let schema = r#"{"type": "record", "name": "R", "fields": [{"name": "a", "type": "int"},
+        {"name": "b", "type": "long"}, {"name": "c", "type": "string"}, {"name": "d", "type": "bytes"}]}"#;
+    let (mut catalog, _) = catalog_with_schemas(&[("r-value", schema)]);
+    let columns = "a BIGINT, b DOUBLE, c BYTES, d STRING";
+    execute_statement(
+        &mut catalog,
+        &format!("CREATE STREAM r ({columns}) WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO')"),
+    );
+    use crate::Value::{BigInt, Bytes, Double, Text};
+    let expected = vec![BigInt(1), Double(2.0), Bytes(b"x".to_vec().into()), Text("y".into())];
+    assert_eq!(decode_value(&catalog, &[0, 0, 0, 0, 1, 2, 4, 2, b'x', 2, b'y']), Some(expected));
+}
+
+#[test]
+fn json_schema_references_to_other_schemas_are_followed() {
+    let text = r##"{"properties": {"at": {"$ref": "#/$defs/n"}}, "$defs": {"n": {"type": "number"}}}"##.to_owned();
+    let import = schema_formats::ReferencedSchema { name: "point.json".to_owned(), text };
+    let schema = schema_formats::Schema::parse(SchemaType::Json, r#"{"$ref": "point.json"}"#, &[import]);
+    let shape = super::SchemaShape::from_schema(&schema.expect("the schema should parse"), &[]).expect("a shape");
+    let expected = crate::Type::Struct(vec![("AT".to_owned(), crate::Type::Double)].into());
+    assert_eq!(shape.to_type(super::NameCase::Upper), expected);
+}

@@ -47,6 +47,16 @@ impl Function {
         }
     }
 
+    /// Returns whether a `NULL` result for these arguments means that the function failed. This is the case for
+    /// conversions and date arithmetic. For other functions, `NULL` is an ordinary result, such as "no match".
+    pub(crate) fn is_null_a_failure(&self, arguments: &[Value]) -> bool {
+        const PREFIXES: [&str; 8] = ["CONVERT_", "DATE", "ENCODE", "FORMAT_", "FROM_", "PARSE_", "STRINGTO", "TIME"];
+        let is_conversion = PREFIXES.iter().any(|prefix| self.name.starts_with(prefix))
+            || self.name.ends_with("_BYTES")
+            || self.name == "URL_DECODE_PARAM";
+        is_conversion && !arguments.iter().any(Value::is_null)
+    }
+
     const fn with_size_estimator(self, result_bytes: fn(&[Value]) -> usize) -> Function {
         Function { result_bytes, ..self }
     }

@@ -7,13 +7,13 @@
 use crate::ast::{JoinKind, WindowKind};
 use crate::expr::Expr;
 use crate::formats::{Format, SerdeLayout};
+use crate::limits::RECORD_BYTES_MAX;
 use crate::planner::plan::{GroupByStep, Plan};
 use crate::planner::reader::{KeyRowDecoder, SourceReader, split_window_suffix};
 use crate::planner::relation::{JoinStrategy, JoinedRelation, Relation, RelationNode};
 use crate::source::{KeyWindowType, PSEUDO_COLUMNS, Source};
 use crate::value::{Row, Value};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use streams_dsl::{
     EmitStrategy, JoinWindows, KGroupedStream, KStream, KTable, SessionWindows, StreamsBuilder, TaskError, TimeWindows,
@@ -93,21 +93,13 @@ pub(crate) trait ResultSink {
 struct PlanTopologyBuilder<'a> {
     topology: &'a StreamsBuilder,
     stores: u32,
-    skipped_record_count: Arc<AtomicU64>,
     /// Whether the relation being built is a direct or indirect input of a join.
     is_inside_join: bool,
 }
 
 /// Adds the processors for a query plan to the topology, and passes the query's results to the sink `end`.
 pub(crate) fn add_plan_to_topology(topology: &StreamsBuilder, plan: &Plan, end: impl ResultSink) {
-    match (PlanTopologyBuilder {
-        topology,
-        stores: 0,
-        skipped_record_count: plan.skipped_record_count.clone(),
-        is_inside_join: false,
-    })
-    .build_plan(plan)
-    {
+    match (PlanTopologyBuilder { topology, stores: 0, is_inside_join: false }).build_plan(plan) {
         ResultRows::StreamOrTable(StreamOrTable::Events(events)) => end.consume(&events),
         ResultRows::StreamOrTable(StreamOrTable::Rows(rows)) => end.consume(&rows.to_stream()),
         ResultRows::Windows(rows) => end.consume(&rows.to_stream()),
@@ -118,12 +110,14 @@ pub(crate) fn add_plan_to_topology(topology: &StreamsBuilder, plan: &Plan, end: 
 /// has elements, padding shorter arrays with `NULL`. `width` is the number of input columns.
 fn apply_table_functions(events: &RowStream, makers: Vec<Expr>, width: usize) -> RowStream {
     events.flat_map_values(move |_, row| {
-        let Some(Row(row)) = row else { return Vec::new() };
+        // A record without a value produces no rows.
+        let makers = if row.is_some() { &makers[..] } else { &[] };
+        let row = row.as_ref().map(|row| row.0.clone()).unwrap_or_default();
         let arrays: Vec<Value> = makers
             .iter()
             .map(|maker| match maker.kind {
                 crate::expr::ExprKind::Call(function, ref arguments) => {
-                    let arguments: Vec<Value> = arguments.iter().map(|argument| argument.eval_or_null(row)).collect();
+                    let arguments: Vec<Value> = arguments.iter().map(|argument| argument.eval_or_null(&row)).collect();
                     (function.eval)(&arguments, &maker.ty).unwrap_or_default()
                 }
                 _ => Value::Null,
@@ -132,15 +126,26 @@ fn apply_table_functions(events: &RowStream, makers: Vec<Expr>, width: usize) ->
         let items = |array: &Value| if let Value::Array(items) = array { items.to_vec() } else { Vec::new() };
         let arrays: Vec<Vec<Value>> = arrays.iter().map(items).collect();
         let longest = arrays.iter().map(Vec::len).max().unwrap_or(0);
-        let output = |at: usize| {
+        let output = move |at: usize| {
             let items = arrays.iter().map(|items| items.get(at).cloned().unwrap_or_default());
             let mut output = row.clone();
             output.resize(width, Value::Null);
             output.extend(items);
             Some(Row(output))
         };
-        (0..longest).map(output).collect()
+        (0..longest).map(output)
     })
+}
+
+/// Returns the error that skips a record as unreadable. `reason` is logged, so it must not contain the record's data.
+fn unreadable(reason: String) -> TaskError {
+    TaskError::Record(streams_dsl::DeserializationError(reason))
+}
+
+/// Rejects a record that is too large to be decoded, because a row needs many times the memory of its record.
+fn check_record_size(raw: &streams_dsl::RawEvent<'_>) -> Result<(), TaskError> {
+    let (size, limit) = (raw.key.map_or(0, <[u8]>::len) + raw.value.map_or(0, <[u8]>::len), RECORD_BYTES_MAX);
+    if size > limit { Err(unreadable(format!("the record has {size} bytes; the limit is {limit}"))) } else { Ok(()) }
 }
 
 /// Evaluates and serializes a key. Returns `None` if any part is `NULL`.
@@ -214,14 +219,12 @@ impl PlanTopologyBuilder<'_> {
     fn build_source(&mut self, source: &Arc<Source>, used: &[bool]) -> StreamOrTable {
         let reader = SourceReader::new(source.clone(), used.to_vec());
         let topic = self.topology.stream::<Vec<u8>, Option<Vec<u8>>>(&source.topic);
-        let left_out = self.skipped_record_count.clone();
+        let name = source.name.clone();
         let mut events: RowStream = topic.try_decode(move |raw| {
+            check_record_size(raw)?;
             reader.fetch_schemas(raw).map_err(|error| TaskError::Unavailable(error.into()))?;
-            let read = reader.read(raw);
-            if read.is_none() {
-                left_out.fetch_add(1, Ordering::Relaxed);
-            }
-            Ok(read)
+            let mismatch = || unreadable(format!("the record does not match the format or column types of {name}"));
+            reader.read(raw).map(Some).ok_or_else(mismatch)
         });
         // Repartition before the join. The source topic is partitioned by key bytes that include a schema ID, while the
         // other side of the join is partitioned by the JSON form of the key, so equal keys can be in different

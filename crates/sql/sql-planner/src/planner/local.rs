@@ -115,9 +115,15 @@ impl LocalQueryRunner {
         found: &mut impl FnMut(ResultUpdate),
     ) -> Result<(), TaskError> {
         let Some(id) = self.task_by_topic.get(topic).copied().flatten() else { return Ok(()) };
-        match self.tasks[id].process(&self.global_stores, topic, incoming, Timestamp(0)) {
-            Err(TaskError::Record(_)) => {}
+        let (task, counters) = (&mut self.tasks[id], &self.query.plan.skipped_record_count);
+        task.output().set_size_limit(Some(crate::limits::PUSH_RESULTS_BYTES_MAX));
+        let run = || task.process(&self.global_stores, topic, incoming, Timestamp(0));
+        match crate::skipped::count_failed_expressions(counters, run) {
+            Err(TaskError::Record(_)) => counters.add(streams_dsl::SkipReason::Unreadable, 1),
             outcome => outcome?,
+        }
+        if let Some(skipped) = task.output().take_skipped() {
+            counters.merge(&skipped.counts.once_each());
         }
         self.drain_task_output(id, found);
         Ok(())

@@ -12,7 +12,6 @@ use crate::source::{KeyWindowType, PSEUDO_COLUMNS};
 use crate::types::Type;
 use crate::value::Value;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 
 mod groups;
 
@@ -38,8 +37,8 @@ pub(crate) struct Plan {
     /// The expressions that are evaluated to produce each result row. Columns whose values are already in the record
     /// key are not included.
     pub(crate) output_exprs: Vec<Expr>,
-    /// Number of records skipped because they are not in their topic's format.
-    pub(crate) skipped_record_count: Arc<AtomicU64>,
+    /// The records that a push query has skipped, by reason.
+    pub(crate) skipped_record_count: Arc<streams_dsl::SkipCounters>,
 }
 
 /// The grouping and aggregation step of a query.

@@ -15,7 +15,6 @@ use crate::value::{Row, Value};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use streams_dsl::{Datum, Headers, Invalid, KStream, Processor, ProcessorContext, Record, StreamsBuilder, Topology};
 use types::Timestamp;
 
@@ -222,12 +221,13 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for WriteRows {
                     let Some(time) =
                         extract_timestamp(&column.eval_or_null(row), time_column).filter(|time| *time >= 0)
                     else {
+                        context.report_skip(streams_dsl::SkipReason::InvalidTimestamp);
                         return Ok(());
                     };
                     timestamp = Timestamp(time);
                 }
                 self.values.clear();
-                self.values.extend(writer.values.iter().map(|one| one.eval_or_null(row)));
+                crate::expr::eval_result_row(&writer.values, row, &mut self.values)?;
                 writer.value.encode_for_topic(&self.values).map_err(|error| StreamsTaskError::Result(error.into()))?
             }
             None => None,
@@ -336,7 +336,13 @@ impl TransientQuery {
     /// Returns the number of records skipped so far because they are not in their topic's format.
     #[must_use]
     pub fn skipped_record_count(&self) -> u64 {
-        self.plan.skipped_record_count.load(Relaxed)
+        self.skipped().get(streams_dsl::SkipReason::Unreadable)
+    }
+
+    /// Returns the records skipped so far, by reason.
+    #[must_use]
+    pub fn skipped(&self) -> streams_dsl::SkipCounts {
+        self.plan.skipped_record_count.counts()
     }
 
     /// Returns whether result rows can be sent to the client as soon as they are produced. This is possible only if no
@@ -460,14 +466,17 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for ResultRowProcessor {
             (Some(windowing), Some(window)) => append_window(key.key().clone(), windowing, window),
             _ => key.key().clone(),
         });
-        let row = |row: &[Value]| Row(columns.iter().map(|column| column.eval_or_null(row)).collect());
+        let row = |row: &[Value]| {
+            let mut values = Vec::new();
+            crate::expr::eval_result_row(columns, row, &mut values).map(|()| Row(values))
+        };
         let result = match record.value {
             Some(Row(found)) => Some(row(found)),
             // A push query reports a deletion as a row with only its key columns set.
             None if *is_push && *is_table => key.as_ref().and_then(|key| keys.decode_row(key)).map(|found| row(&found)),
             None => None,
         };
-        context.forward_with_timestamp(&key, &result, record.timestamp, Headers::NONE)
+        context.forward_with_timestamp(&key, &result.transpose()?, record.timestamp, Headers::NONE)
     }
 }
 

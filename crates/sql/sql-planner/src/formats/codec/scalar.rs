@@ -61,6 +61,17 @@ pub(super) fn decode_scalar(kind: SchemaType, json: &Json, ty: &Type, to: &mut S
     Some(())
 }
 
+/// Applies Avro's promotion between `string` and `bytes` to a value of the schema type `ty` that is read as `target`.
+/// Returns the contents of the resulting JSON string, or `None` if there is nothing to promote. Bytes that are not
+/// valid UTF-8 are not promoted, so a `STRING` column receives them as Base64.
+pub(super) fn promote_avro(json: &Json, ty: &Type, target: Option<&Type>) -> Option<String> {
+    match (ty, target?) {
+        (Type::String, Type::Bytes) => Some(encode_base64(json.as_str()?.as_bytes())),
+        (Type::Bytes, Type::String) => String::from_utf8(latin1_to_bytes(json.as_str()?)?).ok(),
+        _ => None,
+    }
+}
+
 /// Converts a SQL value of type `ty` to the JSON representation of a schema field of type `field`, and appends it to
 /// `to`.
 pub(super) fn encode_scalar(
