@@ -75,6 +75,8 @@ exported! {
     "thalweg_service_up" Gauge &["service"], "1 while a service process of this node is running and ready.";
     "thalweg_service_restarts_total" Counter &["service"], "Restarts of a service process.";
     "thalweg_service_memory_bytes" Gauge &["service"], "Anonymous memory of a service process. The memory limit applies to this value.";
+    "thalweg_sql_query_failed" Gauge &["query"], "1 while a persistent query has failed on any node. Served by the SQL service's HTTP port.";
+    "thalweg_sql_skipped_records_total" Counter &["query", "reason"], "Records that a persistent query has skipped on all nodes, and its failed expressions. Served by the SQL service's HTTP port.";
     "process_open_fds" Gauge &[], "Open file descriptors.";
     "thalweg_build_info" Gauge &["version"], "Always 1. The label gives the node's version.";
     "thalweg_log_dir_free_bytes" Gauge &["path"], "Free space on the disk of an online log directory, including the disk reserve.";

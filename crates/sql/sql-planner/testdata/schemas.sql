@@ -95,3 +95,12 @@ CREATE STREAM d (k DECIMAL(6, 2) KEY, n INT) WITH (KAFKA_TOPIC = 'd', KEY_FORMAT
 CREATE STREAM o AS SELECT k, AS_VALUE(k) AS v FROM d;
 < d 12.50 {"N":1}
 > O 12.50 {"V":12.50}
+
+# a column can be widened after its schema has evolved from int to long
+= e-value AVRO {"type": "record", "name": "E", "fields": [{"name": "n", "type": "int"}]}
+CREATE STREAM e WITH (KAFKA_TOPIC = 'e', VALUE_FORMAT = 'AVRO');
+= e-value AVRO {"type": "record", "name": "E", "fields": [{"name": "n", "type": "long"}]}
+CREATE OR REPLACE STREAM e WITH (KAFKA_TOPIC = 'e', VALUE_FORMAT = 'AVRO');
+: E `N` BIGINT
+CREATE OR REPLACE STREAM e (n INT) WITH (KAFKA_TOPIC = 'e', VALUE_FORMAT = 'AVRO');
+! can only append columns

@@ -4,7 +4,8 @@ use crate::error::Error;
 use crate::materialized::MaterializedTables;
 use crate::permissions::Authorizer;
 use crate::query_feed::QueryTimeouts;
-use crate::query_runner::QueryRunner;
+use crate::query_runner::{QueryRunner, QueryState};
+use crate::query_status::{ClusterQueryStatus, StatusReporter};
 use crate::registry::BuiltInRegistry;
 use crate::session::{EngineHandle, Session};
 use crate::shared_state::{EngineRequest, SharedEngineState};
@@ -69,6 +70,7 @@ impl Engine {
         options.memory_bytes_max = options.memory_bytes_max.min(memory_share.max(MIN_QUERY_MEMORY_BYTES));
         options.shared_state_dir = Some(state_dir.clone());
         let queries = QueryRunner::for_engine(threads.spawner(), options);
+        let reporter = StatusReporter::new(state_dir.process_id());
         let shared = Arc::new(SharedEngineState {
             materialized_tables: MaterializedTables::new(state_dir, threads.spawner(), threads.stop_signal())?,
             registry: Arc::new(BuiltInRegistry::new(cluster.clone())),
@@ -76,10 +78,13 @@ impl Engine {
             cluster,
             stored_state: watch::Sender::new(None),
             states: Mutex::default(),
+            cluster_status: ClusterQueryStatus::default(),
         });
         let (requests, request_rx) = mpsc::channel(MAX_QUEUED_STATEMENTS);
         let (seen, stopped) = (Arc::clone(&shared), threads.stop_signal());
         threads.spawner().try_spawn(move |client| run_engine_loop(client, seen, queries, request_rx, stopped));
+        let (seen, stopped) = (Arc::clone(&shared), threads.stop_signal());
+        threads.spawner().try_spawn(move |client| report_status(client, seen, reporter, stopped));
         Ok(Engine { shared, requests, _threads: threads })
     }
 
@@ -110,10 +115,31 @@ impl SessionFactory {
         self.shared.stored_state.borrow().is_some()
     }
 
+    /// Returns the number of persistent queries that have failed on any node.
+    pub(crate) async fn failed_query_count(&self) -> usize {
+        if !self.is_read() {
+            return 0;
+        }
+        self.shared.queries().await.iter().filter(|(_, state)| matches!(state, QueryState::Failed(_))).count()
+    }
+
     /// Returns the cluster that the engine is connected to.
     #[must_use]
     pub fn cluster(&self) -> &ClusterConnectionConfig {
         &self.shared.cluster
+    }
+}
+
+/// Exchanges the status of queries with the other engines until the engine stops.
+async fn report_status(
+    client: Client,
+    shared: Arc<SharedEngineState>,
+    reporter: StatusReporter,
+    mut stopped: watch::Receiver<bool>,
+) {
+    tokio::select! {
+        () = reporter.run(client, &shared.cluster_status, || shared.states.lock().clone()) => {}
+        _ = stopped.wait_for(|stopped| *stopped) => {}
     }
 }
 
@@ -190,12 +216,14 @@ async fn reconcile_queries(
             match query.plan(&shared.schemas()) {
                 Ok(plan) => {
                     let author = query.author.clone().and_then(|author| shared.permissions(author));
-                    queries.start_as_user(author, id, &query.application, plan, query.is_paused).await;
+                    // With ACLs, a user may be allowed to read the dead-letter topic but not the sources.
+                    let copies = query.copies_dead_letters().unwrap_or(shared.authorizer.is_none());
+                    queries.start_as_user(author, id, &query.application, plan, query.is_paused, copies).await;
                 }
                 Err(error) => queries.record_start_failure(id, &query.application, &error),
             }
         }
         running.insert(id.clone(), Arc::clone(query));
     }
-    *shared.states.lock() = queries.states();
+    *shared.states.lock() = Some(queries.states());
 }

@@ -13,6 +13,7 @@ mod materialized;
 mod permissions;
 mod query_feed;
 mod query_runner;
+mod query_status;
 mod registry;
 mod rest;
 mod session;

@@ -9,15 +9,38 @@ use schema_registry::ClusterConnectionConfig;
 use sql_planner::{PersistentQuery, QueryControl};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
-use streams::{App, Handle, StreamsOptions};
+use streams::{App, DeadLetterOptions, ErrorPolicy, Handle, StreamsOptions};
+use streams_dsl::{SkipCounters, SkipCounts};
 use tokio::sync::watch;
 use tokio::time::Instant;
+use types::ErrorCode;
 
 /// Initial backoff before a failed query is restarted. The backoff grows up to `MAX_BACKOFF`.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
+/// How long to keep trying to delete the group and topics of a terminated query. The group cannot be deleted while it
+/// has members, and a member whose process has exited stays in it until its session expires.
+const PURGE_TIMEOUT: Duration = Duration::from_secs(600);
+/// The maximum size in bytes of the results that one input record may produce, if memory allows.
+const RESULTS_BYTES_MAX: u64 = 512 << 20;
+
+/// The policy for unreadable and late records: send them to the topic `APPLICATION-dead`.
+const DEAD_LETTER_POLICY: ErrorPolicy = ErrorPolicy::DeadLetter(None);
+/// The configs of a dead-letter topic. It uses the append time, because the timestamp of a skipped record may be so old
+/// that the record would expire immediately, or so far ahead that the broker would reject it.
+const DEAD_LETTER_TOPIC_CONFIGS: [(&str, &str); 6] = [
+    ("cleanup.policy", "delete"),
+    ("max.message.bytes", "2097152"),
+    ("message.timestamp.type", "LogAppendTime"),
+    ("retention.bytes", "268435456"),
+    ("retention.ms", "604800000"),
+    ("segment.bytes", "67108864"),
+];
 
 /// The state of a persistent query.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,6 +78,15 @@ pub struct QuerySummary {
     pub topic: String,
     /// The consumer group.
     pub group: String,
+    /// The records that the query has skipped in this process.
+    pub skipped: SkipCounts,
+}
+
+/// The live status of a query in this process.
+#[derive(Clone)]
+pub(crate) struct LocalQueryStatus {
+    pub(crate) state: watch::Receiver<QueryState>,
+    pub(crate) skipped: Arc<SkipCounters>,
 }
 
 /// The requested state of a query.
@@ -79,6 +111,7 @@ struct RunningQuery {
     desired_state: watch::Sender<DesiredQueryState>,
     /// Watches the query's state. The channel is closed when the query has finished stopping after a stop request.
     state: watch::Receiver<QueryState>,
+    skipped: Arc<SkipCounters>,
 }
 
 /// Callback invoked with the query ID and the error when a query fails.
@@ -88,7 +121,7 @@ type QueryFailureCallback = Arc<dyn Fn(&str, &Error) + Send + Sync>;
 pub struct QueryRunner {
     running: BTreeMap<String, RunningQuery>,
     /// Queries that could not be started, each with its application ID and error.
-    start_failures: BTreeMap<String, (String, watch::Receiver<QueryState>)>,
+    start_failures: BTreeMap<String, (String, LocalQueryStatus)>,
     options: StreamsOptions,
     report: QueryFailureCallback,
     /// Whether failed queries are restarted automatically.
@@ -136,11 +169,14 @@ impl QueryRunner {
     /// Starts a query as the streams application `application`, resuming from that application's committed offsets if
     /// it has any.
     pub async fn start(&mut self, id: &str, application: &str, query: Arc<PersistentQuery>, is_paused: bool) {
-        self.start_as_user(None, id, application, query, is_paused).await;
+        // A cluster that authenticates clients may allow users to read the dead-letter topic but not the sources.
+        let copies_dead_letters = self.options.client.channel.security.is_none();
+        self.start_as_user(None, id, application, query, is_paused, copies_dead_letters).await;
     }
 
     /// Starts a query on behalf of the user who created it. The query runs only as long as `creator_permissions`
-    /// includes all permissions that it needs.
+    /// includes all permissions that it needs. `copies_dead_letters` selects whether its dead-letter records contain
+    /// the original records or only their positions.
     pub(crate) async fn start_as_user(
         &mut self,
         creator_permissions: Option<Permissions>,
@@ -148,8 +184,22 @@ impl QueryRunner {
         application: &str,
         query: Arc<PersistentQuery>,
         is_paused: bool,
+        copies_dead_letters: bool,
     ) {
-        let mut options = self.options.clone();
+        let skipped = Arc::new(SkipCounters::default());
+        let mut options = StreamsOptions {
+            on_decode_error: DEAD_LETTER_POLICY,
+            on_late_record: Some(DEAD_LETTER_POLICY),
+            dead_letters: DeadLetterOptions {
+                topic_configs: DEAD_LETTER_TOPIC_CONFIGS.to_vec(),
+                copies_records: copies_dead_letters,
+                is_topic_optional: true,
+                format_internal_value: Some(sql_planner::internal_row_to_json),
+            },
+            skip_counters: Some(Arc::clone(&skipped)),
+            results_bytes_max: usize::try_from(RESULTS_BYTES_MAX.min(telemetry::memory_limit_bytes() / 4)).ok(),
+            ..self.options.clone()
+        };
         options.replication_factor = query.into.topic_settings.replicas.or(options.replication_factor);
         let desired_state =
             watch::Sender::new(if is_paused { DesiredQueryState::Pause } else { DesiredQueryState::Run });
@@ -164,9 +214,11 @@ impl QueryRunner {
             auto_restart: self.auto_restart,
             desired_state: desired_state.subscribe(),
             state,
+            skipped: Arc::clone(&skipped),
         };
         self.spawner.spawn(move |client| work.run(client)).await;
-        let running = RunningQuery { query, application: application.to_owned(), desired_state, state: states };
+        let running =
+            RunningQuery { query, application: application.to_owned(), desired_state, state: states, skipped };
         self.running.insert(id.to_owned(), running);
     }
 
@@ -205,7 +257,8 @@ impl QueryRunner {
     pub(crate) fn record_start_failure(&mut self, id: &str, application: &str, error: &Error) {
         tracing::error!(%error, "failed to start query {id}");
         let (_, state) = watch::channel(QueryState::Failed(error.to_string()));
-        self.start_failures.insert(id.to_owned(), (application.to_owned(), state));
+        self.start_failures
+            .insert(id.to_owned(), (application.to_owned(), LocalQueryStatus { state, skipped: Arc::default() }));
     }
 
     /// Terminates a query permanently and deletes its state.
@@ -240,14 +293,18 @@ impl QueryRunner {
             into: running.query.into.name.clone(),
             topic: running.query.into.topic.clone(),
             group: running.application.clone(),
+            skipped: running.skipped.counts(),
         };
         self.running.iter().map(listed).collect()
     }
 
-    /// Returns a receiver that watches the state of each query.
-    pub(crate) fn states(&self) -> BTreeMap<String, watch::Receiver<QueryState>> {
-        let failed = self.start_failures.iter().map(|(id, (_, state))| (id.clone(), state.clone()));
-        self.running.iter().map(|(id, running)| (id.clone(), running.state.clone())).chain(failed).collect()
+    /// Returns the live status of each query.
+    pub(crate) fn states(&self) -> BTreeMap<String, LocalQueryStatus> {
+        let failed = self.start_failures.iter().map(|(id, (_, status))| (id.clone(), status.clone()));
+        let running = self.running.iter().map(|(id, running)| {
+            (id.clone(), LocalQueryStatus { state: running.state.clone(), skipped: Arc::clone(&running.skipped) })
+        });
+        running.chain(failed).collect()
     }
 
     /// Describes a query's topology and state stores.
@@ -308,6 +365,7 @@ struct PersistentQueryTask {
     auto_restart: bool,
     desired_state: watch::Receiver<DesiredQueryState>,
     state: watch::Sender<QueryState>,
+    skipped: Arc<SkipCounters>,
 }
 
 impl PersistentQueryTask {
@@ -351,7 +409,7 @@ impl PersistentQueryTask {
                 error = self.wait_for_revocation(), if self.creator_permissions.is_some() => revoked = Some(error),
             }
         };
-        app.run_on_current_thread(client, until).await?;
+        supervise(app.run_on_current_thread(client, until), &self.skipped).await?;
         revoked.map_or(Ok(()), Err)
     }
 
@@ -402,14 +460,48 @@ impl PersistentQueryTask {
     }
 }
 
-/// Deletes the offsets, internal topics and local state of an application.
+/// Runs a query's application. Adds its failed expressions to `skipped`, and turns a panic into an error, so that the
+/// query is reported as failed and can be restarted.
+async fn supervise(
+    application: impl Future<Output = Result<(), streams::Error>>,
+    skipped: &SkipCounters,
+) -> Result<(), Error> {
+    let mut application = pin!(application);
+    std::future::poll_fn(|context| {
+        let poll = AssertUnwindSafe(|| application.as_mut().poll(context));
+        match sql_planner::count_failed_expressions(skipped, || catch_unwind(poll)) {
+            Ok(polled) => polled.map_err(Error::from),
+            Err(_) => Poll::Ready(Err(Error::other("internal error: the query panicked; see the server log"))),
+        }
+    })
+    .await
+}
+
+/// Returns the name of the dead-letter topic of the query that runs as `application`.
+pub(crate) fn dead_letter_topic(application: &str) -> String {
+    DEAD_LETTER_POLICY.dead_letter_topic(application).expect("the policy should use a topic")
+}
+
+/// Deletes the local state, offsets, internal topics and dead-letter topic of an application.
 async fn purge_application(client: Client, application: &str, options: &StreamsOptions) {
-    // Deleting the application's offsets and internal topics can fail while other processes are still running the
-    // query. In that case, the last process to stop deletes them.
-    if let Err(error) = Admin::new(client).reset_streams_application(application).await {
-        tracing::debug!(%error, "could not delete the internal topics of {application}; another process may still be running the query");
-    }
     if let Some(Err(error)) = options.shared_state_dir.as_ref().map(|state_dir| state_dir.delete_state(application)) {
         tracing::warn!(%error, "failed to delete the local state of {application}");
+    }
+    let (admin, started, mut pause) = (Admin::new(client), Instant::now(), INITIAL_BACKOFF);
+    while let Err(error) = delete_group_and_topics(&admin, application).await {
+        if started.elapsed() >= PURGE_TIMEOUT {
+            tracing::warn!(%error, "failed to delete the group {application} and its topics; delete them manually");
+            return;
+        }
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(MAX_BACKOFF);
+    }
+}
+
+async fn delete_group_and_topics(admin: &Admin, application: &str) -> Result<(), client::Error> {
+    admin.reset_streams_application(application).await?;
+    match admin.delete_topic(&dead_letter_topic(application)).await {
+        Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => Ok(()),
+        deleted => deleted,
     }
 }

@@ -3,6 +3,7 @@
 //! Requests and responses follow ksqlDB's public documentation. Each statement is authorized with the ACLs of its user.
 
 mod entities;
+mod metrics;
 mod rows;
 
 use crate::engine::SessionFactory;
@@ -111,6 +112,7 @@ async fn handle_request(rest: Rc<SqlRestServer>, mut request: Request) -> Respon
     let result = match (request.method.as_str(), request.path.trim_end_matches('/')) {
         ("GET", "" | "/info") => Ok(json_response(200, &rest.server_info())),
         ("GET", "/healthcheck") => Ok(rest.health().await),
+        ("GET", "/metrics") => Ok(metrics::metrics_response(&rest.session(&caller)).await),
         ("POST", "/ksql") => rest.execute_statements(&caller, &body).await,
         ("POST", "/query") => Rc::clone(&rest).stream_query(caller, &body, RowOutputFormat::ObjectArray).await,
         ("POST", "/query-stream") => {
@@ -120,7 +122,7 @@ async fn handle_request(rest: Rc<SqlRestServer>, mut request: Request) -> Respon
         }
         ("POST", "/close-query") => rest.close_query(&caller, &body),
         _ => {
-            let calls = "POST /ksql, /query-stream, /query, /close-query and GET /info, /healthcheck";
+            let calls = "POST /ksql, /query-stream, /query, /close-query and GET /info, /healthcheck, /metrics";
             Err(RestError::new(404, ERROR_CODE_NOT_FOUND, format!("unknown endpoint; available endpoints are {calls}")))
         }
     };
@@ -175,17 +177,20 @@ impl SqlRestServer {
     async fn health(&self) -> Response {
         let has_cluster = self.client.refresh_all().await.is_ok();
         let has_statements = self.entry.is_read();
-        let is_healthy = has_cluster && has_statements;
+        let failed_queries = self.entry.failed_query_count().await;
+        // A failed query does not change the status code. All nodes report it, so a load balancer would remove them all.
+        let can_serve = has_cluster && has_statements;
         let detail = |is_healthy: bool| json!({ "isHealthy": is_healthy });
         let body = json!({
-            "isHealthy": is_healthy,
+            "isHealthy": can_serve && failed_queries == 0,
             "details": {
                 "metastore": detail(has_statements),
                 "kafka": detail(has_cluster),
                 "commandRunner": detail(has_statements),
+                "queries": { "isHealthy": failed_queries == 0, "failedCount": failed_queries },
             },
         });
-        json_response(if is_healthy { 200 } else { 503 }, &body)
+        json_response(if can_serve { 200 } else { 503 }, &body)
     }
 
     fn session(&self, (user, host): &RestCaller) -> Session {

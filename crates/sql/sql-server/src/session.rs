@@ -98,6 +98,11 @@ impl Session {
         queries
     }
 
+    /// Returns the records that a query from [`Session::queries`] has skipped on all nodes.
+    pub(crate) fn skipped_records(&self, query: &StoredQuery) -> streams_dsl::SkipCounts {
+        self.engine.as_ref().map(|engine| engine.shared.cluster_status.skipped(&query.id)).unwrap_or_default()
+    }
+
     /// Plans a statement. If the statement reads from a name that is not a declared stream or table but is the name of
     /// a topic, the columns are inferred from the topic's records.
     ///

@@ -3,9 +3,11 @@
 use crate::error::Error;
 use crate::materialized::MaterializedTables;
 use crate::permissions::{Authorizer, Permissions, User};
-use crate::query_runner::QueryState;
+use crate::query_runner::{LocalQueryStatus, QueryState};
+use crate::query_status::ClusterQueryStatus;
 use crate::registry::BuiltInRegistry;
 use crate::stored_state::{StoredQuery, StoredState};
+use crate::time::now_millis;
 use parking_lot::Mutex;
 use schema_registry::ClusterConnectionConfig;
 use sql_planner::{Catalog, SchemaLookup};
@@ -43,7 +45,10 @@ pub(crate) struct SharedEngineState {
     pub(crate) authorizer: Option<Arc<dyn Authorizer>>,
     /// The SQL state built by replaying the command topic. `None` until the topic has been loaded.
     pub(crate) stored_state: watch::Sender<Option<Arc<StoredState>>>,
-    pub(crate) states: Mutex<BTreeMap<String, watch::Receiver<QueryState>>>,
+    /// The status of each persistent query in this process. `None` until the queries have been started.
+    pub(crate) states: Mutex<Option<BTreeMap<String, LocalQueryStatus>>>,
+    /// The status that all engines have reported.
+    pub(crate) cluster_status: ClusterQueryStatus,
 }
 
 impl SharedEngineState {
@@ -69,13 +74,20 @@ impl SharedEngineState {
         read.ok().flatten().expect("the sender is alive and the awaited value is set")
     }
 
-    /// Returns the persistent queries, each with its state in this process.
+    /// Returns the persistent queries, each with its state in the cluster.
     pub(crate) async fn queries(&self) -> Vec<(Arc<StoredQuery>, QueryState)> {
-        let stored = self.stored_state().await;
-        let states = self.states.lock();
+        let (stored, now_ms) = (self.stored_state().await, now_millis());
         let state_of = |query: &Arc<StoredQuery>| {
-            let initial_state = if query.is_paused { QueryState::Paused } else { QueryState::Running };
-            states.get(&query.id).map_or(initial_state, |state_of| state_of.borrow().clone())
+            if let Some(error) = self.cluster_status.error(&query.id, now_ms) {
+                return QueryState::Failed(error);
+            }
+            // This engine may have failed to report its own error, for example because the brokers are unreachable.
+            let local = self.states.lock().as_ref().and_then(|states| states.get(&query.id).cloned());
+            match local.map(|local| local.state.borrow().clone()) {
+                Some(failed @ QueryState::Failed(_)) => failed,
+                _ if query.is_paused => QueryState::Paused,
+                _ => QueryState::Running,
+            }
         };
         stored.queries.values().map(|query| (Arc::clone(query), state_of(query))).collect()
     }

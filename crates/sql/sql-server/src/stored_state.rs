@@ -22,6 +22,10 @@ pub const COMMAND_TOPIC: &str = "_thalweg_sql";
 /// Maximum combined size of a record's key and value. Keeps its batch below the default `max.message.bytes`.
 const RECORD_BYTES_MAX: usize = 1_000_000;
 
+/// The property that selects whether a query's dead-letter records contain the original records. It has the name of the
+/// corresponding config of share groups (KIP-1191).
+const COPY_DEAD_LETTERS: &str = "errors.deadletterqueue.copy.record.enable";
+
 /// The key and value of a command topic record. A value of `None` is a tombstone.
 pub(crate) type CommandRecord = (String, Option<String>);
 
@@ -70,6 +74,9 @@ impl StoredQuery {
         catalog: &Catalog,
     ) -> Result<StoredQuery, Error> {
         let NewQueryIdentity { id, application, author } = beginning;
+        if let Some(value) = catalog.setting_value(COPY_DEAD_LETTERS).filter(|value| value.parse::<bool>().is_err()) {
+            return Err(Error::other(format!("{COPY_DEAD_LETTERS} is '{value}', but must be 'true' or 'false'")));
+        }
         let sources = query.sources();
         let mut declarations = catalog.referenced_types(statement);
         declarations.extend(sources.iter().map(|source| source.to_create_statement()));
@@ -117,6 +124,11 @@ impl StoredQuery {
             )));
         }
         Ok(query)
+    }
+
+    /// Returns whether dead-letter records contain the original records, or `None` if the author did not specify it.
+    pub(crate) fn copies_dead_letters(&self) -> Option<bool> {
+        self.settings.get(COPY_DEAD_LETTERS)?.parse().ok()
     }
 
     /// Returns a copy with the paused flag set to `is_paused`.

@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use types::{ApiError, Clock, ConfigError, Uuid};
 
-/// The topic that stores SQL statements.
-const SQL_TOPIC: &str = "_thalweg_sql";
+/// The topics that store SQL statements and the status of persistent queries.
+const SQL_TOPICS: [&str; 2] = ["_thalweg_sql", "_thalweg_sql_status"];
 
 /// The authorizer and audit log for all callers.
 #[derive(Default)]
@@ -191,9 +191,10 @@ fn authorize_caller<'a>(
 
 fn authorize_action<'a>(authorizer: &'a Authorizer, action: &Action<'a>) -> AuthorizationResult<'a> {
     let result = authorizer.authorize(action);
-    // Writing to the SQL topic also requires CLUSTER_ACTION. Its records name the user that a persistent query runs as,
-    // so anyone who can write them could act as any user.
-    if result.is_allowed && action.operation == Operation::Write && action.resource == Resource::topic(SQL_TOPIC) {
+    // Writing to the SQL topics also requires CLUSTER_ACTION. Their records name the user that a persistent query runs
+    // as and report its errors, so anyone who can write them could act as any user or hide a failure.
+    let is_sql_topic = || SQL_TOPICS.into_iter().any(|topic| action.resource == Resource::topic(topic));
+    if result.is_allowed && action.operation == Operation::Write && is_sql_topic() {
         return authorizer.authorize(&Action {
             operation: Operation::ClusterAction,
             resource: Resource::CLUSTER,

@@ -75,7 +75,7 @@ impl Decoder {
         if descriptor.full_name() == ANY {
             return self.any_to_json(message, depth);
         }
-        // A value without a JSON form, such as a `Value` with no kind set, is written as an ordinary message.
+        // A value without a JSON form, such as a `Value` that holds NaN, is written as an ordinary message.
         if has_special_json_form(&descriptor)
             && let Ok(json) = message.serialize_with_options(serde_json::value::Serializer, &SerializeOptions::new())
         {

@@ -219,12 +219,10 @@ impl PlanTopologyBuilder<'_> {
     fn build_source(&mut self, source: &Arc<Source>, used: &[bool]) -> StreamOrTable {
         let reader = SourceReader::new(source.clone(), used.to_vec());
         let topic = self.topology.stream::<Vec<u8>, Option<Vec<u8>>>(&source.topic);
-        let name = source.name.clone();
         let mut events: RowStream = topic.try_decode(move |raw| {
             check_record_size(raw)?;
             reader.fetch_schemas(raw).map_err(|error| TaskError::Unavailable(error.into()))?;
-            let mismatch = || unreadable(format!("the record does not match the format or column types of {name}"));
-            reader.read(raw).map(Some).ok_or_else(mismatch)
+            reader.read(raw).map(Some).ok_or_else(|| unreadable(reader.unreadable_reason(raw.key, raw.value)))
         });
         // Repartition before the join. The source topic is partitioned by key bytes that include a schema ID, while the
         // other side of the join is partitioned by the JSON form of the key, so equal keys can be in different

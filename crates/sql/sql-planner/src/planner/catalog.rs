@@ -639,7 +639,8 @@ impl SourceResolver for Catalog {
 }
 
 /// Checks that `CREATE OR REPLACE` is compatible with the existing stream or table. The only changes allowed are
-/// appending value columns and changing the query.
+/// appending value columns, widening value columns from `INT` to `BIGINT` or from either to `DOUBLE`, and changing the
+/// query.
 fn check_replacement(at: usize, old: &Source, created: &Source) -> Result<()> {
     let name = &created.name;
     if old.is_read_only || created.is_read_only {
@@ -651,11 +652,18 @@ fn check_replacement(at: usize, old: &Source, created: &Source) -> Result<()> {
     if old.key != created.key || old.value.format != created.value.format || old.topic != created.topic {
         return error_at(at, format!("cannot change the topic, key or value format of {name}; DROP {name} first"));
     }
-    if !created.value.columns.starts_with(&old.value.columns) {
+    let is_kept = |((old_name, from), (name, to)): (&(String, Type), &(String, Type))| {
+        let is_widened = matches!((from, to), (Type::Int, Type::BigInt) | (Type::Int | Type::BigInt, Type::Double));
+        // These formats store numbers of different types in incompatible ways, without a schema in each record.
+        let is_fixed = matches!(old.value.format.name(), "KAFKA" | "PROTOBUF_NOSR");
+        old_name == name && (from == to || is_widened && !is_fixed)
+    };
+    let (before, after) = (&old.value.columns, &created.value.columns);
+    if after.len() < before.len() || !before.iter().zip(after).all(is_kept) {
         return error_at(
             at,
             format!(
-                "CREATE OR REPLACE can only append columns to {name}; its current columns are {}",
+                "CREATE OR REPLACE can only append columns to {name} or widen its numbers; its current columns are {}",
                 old.format_columns()
             ),
         );

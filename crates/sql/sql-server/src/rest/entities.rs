@@ -1,7 +1,7 @@
 //! Builds the JSON objects, called entities in ksqlDB, that the `/ksql` endpoint returns for each kind of statement.
 
 use crate::error::Error;
-use crate::query_runner::{QueryState, query_not_found};
+use crate::query_runner::{QueryState, dead_letter_topic, query_not_found};
 use crate::session::Session;
 use crate::shared_state::CommandResult;
 use crate::stored_state::StoredQuery;
@@ -33,7 +33,8 @@ pub(super) async fn read_only_statement_entity(
         StatementOutcome::Topics => topics_entity(session).await?,
         StatementOutcome::Queries => {
             let queries = session.queries().await;
-            let queries: Vec<Json> = queries.iter().map(|(query, state)| query_summary_json(query, state)).collect();
+            let queries: Vec<Json> =
+                queries.iter().map(|(query, state)| query_summary_json(session, query, state)).collect();
             json!({ "@type": "queries", "queries": queries })
         }
         StatementOutcome::ExplainQuery(id) => explain_entity(session, &id).await?,
@@ -47,7 +48,21 @@ pub(super) async fn read_only_statement_entity(
     Ok(entity)
 }
 
-fn query_summary_json(query: &StoredQuery, state: &QueryState) -> Json {
+/// Returns a query's counts of skipped records as an object with a field for each reason.
+fn skipped_records_json(session: &Session, query: &StoredQuery) -> Json {
+    let counts = session.skipped_records(query);
+    let reasons = streams_dsl::SkipReason::ALL.into_iter();
+    Json::Object(reasons.map(|reason| (reason.name().to_owned(), json!(counts.get(reason)))).collect())
+}
+
+fn query_errors_json(state: &QueryState) -> Json {
+    match state {
+        QueryState::Failed(reason) => json!([{ "errorMessage": reason, "type": "SYSTEM" }]),
+        QueryState::Running | QueryState::Paused => json!([]),
+    }
+}
+
+fn query_summary_json(session: &Session, query: &StoredQuery, state: &QueryState) -> Json {
     json!({
         "queryString": query.statement,
         "sinks": [query.into],
@@ -57,16 +72,15 @@ fn query_summary_json(query: &StoredQuery, state: &QueryState) -> Json {
         "queryType": "PERSISTENT",
         "state": state.ksql_name(),
         "consumerGroupId": query.application,
+        "queryErrors": query_errors_json(state),
+        "skippedRecords": skipped_records_json(session, query),
+        "deadLetterTopic": dead_letter_topic(&query.application),
     })
 }
 
 async fn explain_entity(session: &Session, id: &str) -> Result<Json, Error> {
     let found = session.queries().await.into_iter().find(|(query, _)| query.id.eq_ignore_ascii_case(id));
     let (query, state): (Arc<StoredQuery>, QueryState) = found.ok_or_else(|| query_not_found(id))?;
-    let errors = match &state {
-        QueryState::Failed(reason) => json!([{ "errorMessage": reason, "type": "SYSTEM" }]),
-        QueryState::Running | QueryState::Paused => json!([]),
-    };
     Ok(json!({ "@type": "queryDescription", "queryDescription": {
         "id": query.id,
         "statementText": query.statement,
@@ -76,7 +90,9 @@ async fn explain_entity(session: &Session, id: &str) -> Result<Json, Error> {
         "topology": query.state_layout(),
         "overriddenProperties": query.settings(),
         "queryType": "PERSISTENT",
-        "queryErrors": errors,
+        "queryErrors": query_errors_json(&state),
+        "skippedRecords": skipped_records_json(session, &query),
+        "deadLetterTopic": dead_letter_topic(&query.application),
         "state": state.ksql_name(),
         "consumerGroupId": query.application,
     }}))
@@ -136,7 +152,7 @@ async fn source_description_json(session: &Session, source: &Source) -> Json {
     let queries = session.queries().await;
     let those = |is_one: &dyn Fn(&StoredQuery) -> bool| {
         let those = queries.iter().filter(|(query, _)| is_one(query));
-        those.map(|(query, state)| query_summary_json(query, state)).collect::<Vec<Json>>()
+        those.map(|(query, state)| query_summary_json(session, query, state)).collect::<Vec<Json>>()
     };
     let mut description = source_info(source);
     let topic = session.client.refresh_topic(&source.topic, false).await.ok();

@@ -27,8 +27,12 @@ fn subschema_shape(root: Document<'_>, node: &Json, walk: &mut SchemaTraversal) 
             shape = intersect(shape, subschema_shape(root, part, walk));
         }
         let choice = union_branches(node).and_then(|choices| exactly_one(choices.iter().filter(|node| !is_null(node))));
+        let adds_properties = |branch: &Json| branch["properties"].is_object() || branch["$ref"].is_string();
         if let Some(choice) = choice {
             shape = intersect(shape, subschema_shape(root, choice, walk));
+        } else if union_branches(node).is_some_and(|choices| choices.iter().any(adds_properties)) {
+            // A struct of only the common properties would lose those of the branches.
+            return SchemaShape::Json;
         }
         intersect(shape, shape_from_type(root, node, walk))
     });
