@@ -26,6 +26,8 @@ pub(crate) fn infer_source(
         registry.filter(|_| registered.is_some()).and_then(|registry| infer_from_schemas(registry, &keys));
     let mut value = infer_value_layout(registered, &values);
     value.columns.retain(|(name, _)| !PSEUDO_COLUMNS.contains(&name.as_str()));
+    // Records outside the sample may have a fraction in a column that is inferred as an integer.
+    value.rejects_fractions = value.format != Format::Kafka;
     let key = infer_key_layout(registered_key, &keys, &value);
     value.columns.retain(|(name, _)| key.columns.iter().all(|(of_key, _)| of_key != name));
     let with_schemas = |layout: SerdeLayout, side: KeyOrValue| {
@@ -202,6 +204,17 @@ mod tests {
         let second: &[u8] = br#"{"price": 1.5, "n": null, "id": "a"}"#;
         let found = infer_source("S", "s", &[(None, Some(first)), (None, Some(second))], None);
         assert_eq!(found.format_columns(), "`PRICE` DOUBLE, `N` BIGINT, `ID` STRING");
+    }
+
+    #[test]
+    fn later_fraction_is_not_truncated_in_inferred_column() {
+        let inferred = infer_source("S", "s", &[(None, Some(br#"{"n": 1}"#))], None);
+        let mut catalog = crate::Catalog::new(|| 0);
+        catalog.restore(&inferred.to_create_statement()).expect("the declaration should restore");
+        for source in [&inferred, &**catalog.source("S").expect("restored")] {
+            let is_readable = |text: &str| source.value.decode(text.as_bytes(), |_| true, |_, _| ()).is_some();
+            assert_eq!([r#"{"n": 2.0}"#, r#"{"n": 2.5}"#].map(is_readable), [true, false]);
+        }
     }
 
     #[test]

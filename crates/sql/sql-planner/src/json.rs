@@ -19,6 +19,8 @@ pub(crate) struct Reader<'a> {
     /// The number of array elements, map entries and struct fields that may still be materialized. Reading fails if
     /// this reaches zero.
     pub(crate) nested_values_left: usize,
+    /// Whether reading a number with a fraction as an integer fails. If false, the number is truncated.
+    pub(crate) rejects_fractions: bool,
 }
 
 /// Receives the columns of a record. Strings and decimals have their own methods, so that a sink can store them without
@@ -51,7 +53,7 @@ type Result<T> = std::result::Result<T, InvalidJson>;
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(text: &'a str) -> Reader<'a> {
-        Reader { text, pos: 0, nested_values_left: usize::MAX }
+        Reader { text, pos: 0, nested_values_left: usize::MAX, rejects_fractions: false }
     }
 
     /// Skips whitespace and returns the next byte without consuming it, or 0 at the end.
@@ -250,7 +252,10 @@ impl<'a> Reader<'a> {
         Ok(match ty {
             Type::Int | Type::BigInt | Type::Date | Type::Time | Type::Timestamp => match self.read_short_integer() {
                 Some(number) => scalar::from_integer(number, ty).ok_or(InvalidJson)?,
-                None => scalar::from_text(&self.read_scalar_text()?, ty).ok_or(InvalidJson)?,
+                None => match self.read_scalar_text()? {
+                    text if self.rejects_fractions && has_fraction(&text) => return Err(InvalidJson),
+                    text => scalar::from_text(&text, ty).ok_or(InvalidJson)?,
+                },
             },
             Type::Double => Value::Double(self.read_scalar_text()?.parse().map_err(|_| InvalidJson)?),
             Type::Decimal(precision, scale) => {
@@ -406,6 +411,12 @@ fn find_field(fields: &[(String, Type)], name: &str) -> Option<usize> {
 fn find_name<'n>(mut names: impl Iterator<Item = &'n str> + Clone, name: &str) -> Option<usize> {
     let exact = names.clone().position(|known| known == name);
     exact.or_else(|| names.position(|known| known.eq_ignore_ascii_case(name)))
+}
+
+/// Returns whether `text` is a number that is not an integer.
+fn has_fraction(text: &str) -> bool {
+    let has_remainder = |number: Decimal| number.unscaled.checked_rem(10_i128.saturating_pow(number.scale)) != Some(0);
+    Decimal::parse(text.trim()).is_some_and(has_remainder)
 }
 
 fn unescape(inner: &str) -> Result<String> {

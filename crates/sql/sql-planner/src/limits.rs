@@ -20,6 +20,8 @@ pub(crate) const MAX_SUBSTITUTED_BYTES: usize = 1 << 20;
 pub(crate) const VALUE_BYTES_MAX: usize = 64 << 20;
 /// Maximum combined size in bytes of the key and value of a record that a continuous query reads.
 pub(crate) const RECORD_BYTES_MAX: usize = 16 << 20;
+/// Maximum number of array elements, map entries and struct fields that are materialized for one record.
+pub(crate) const NESTED_VALUES_MAX: usize = 4_000_000;
 /// Maximum size in bytes of the results that one input record produces in a push query.
 pub(crate) const PUSH_RESULTS_BYTES_MAX: usize = 128 << 20;
 /// Maximum total size in bytes of the values that one evaluation creates. Bounds the running time of nested lambdas.

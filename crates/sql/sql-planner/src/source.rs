@@ -162,6 +162,7 @@ impl Source {
             ("VALUE_FORMAT", Some(self.value.format.name().to_owned())),
             ("VALUE_DELIMITER", delimiter(self.value.format)),
             ("WRAP_SINGLE_VALUE", emits_wrap_option.then(|| self.value.wraps_single_value.to_string())),
+            ("TRUNCATE_FRACTIONS", self.value.rejects_fractions.then(|| "false".to_owned())),
             ("PARTITIONS", self.topic_settings.partitions.map(|partitions| partitions.to_string())),
             ("REPLICAS", self.topic_settings.replicas.map(|replicas| replicas.to_string())),
             ("RETENTION_MS", self.topic_settings.retention_ms.map(|millis| millis.to_string())),
@@ -263,7 +264,7 @@ pub(crate) struct WithClauseOptions {
     pub(crate) pos: usize,
 }
 
-const KNOWN_OPTIONS: [&str; 20] = [
+const KNOWN_OPTIONS: [&str; 21] = [
     "KAFKA_TOPIC",
     "FORMAT",
     "KEY_FORMAT",
@@ -273,6 +274,7 @@ const KNOWN_OPTIONS: [&str; 20] = [
     "TIMESTAMP",
     "TIMESTAMP_FORMAT",
     "WRAP_SINGLE_VALUE",
+    "TRUNCATE_FRACTIONS",
     "KEY_DELIMITER",
     "VALUE_DELIMITER",
     "WINDOW_TYPE",
@@ -365,6 +367,15 @@ impl WithClauseOptions {
             (_, Some(ch), None) if !ch.is_whitespace() => Ok(Format::Delimited(ch)),
             _ => error_at(*at, format!("{option} must be a single character, 'TAB' or 'SPACE'")),
         }
+    }
+
+    /// Parses the `TRUNCATE_FRACTIONS` option, which is true by default.
+    fn truncates_fractions(&self, format: Format) -> Result<bool> {
+        let Some((at, value)) = self.entries.get("TRUNCATE_FRACTIONS") else { return Ok(true) };
+        if !matches!(format, Format::Json | Format::SchemaBased(_)) {
+            return error_at(*at, format!("TRUNCATE_FRACTIONS does not apply to format {}; remove it", format.name()));
+        }
+        value.to_lowercase().parse().or_else(|_| error_at(*at, "TRUNCATE_FRACTIONS must be true or false"))
     }
 
     /// Parses the `WRAP_SINGLE_VALUE` option. Fails if the option is not valid for the format or the number of value
@@ -488,7 +499,9 @@ impl FormatDefaults {
             SerdeLayout::for_keys(key_format, columns_with_role(columns, &DeclaredColumnRole::Key)),
             KeyOrValue::Key,
         )?;
-        Ok((key, with_schemas(SerdeLayout::new(value_format, values, wraps_one), KeyOrValue::Value)?))
+        let mut value = SerdeLayout::new(value_format, values, wraps_one);
+        value.rejects_fractions = !options.truncates_fractions(value_format)?;
+        Ok((key, with_schemas(value, KeyOrValue::Value)?))
     }
 
     /// Returns the schema registry to use for inferring and validating columns, or `None` if the registry should not be

@@ -176,6 +176,7 @@ impl<'a> TransientQueryFeed<'a> {
     pub(crate) async fn run(mut self, rows: &mut impl RowSink, timeouts: QueryTimeouts) -> Result<(), Error> {
         let limit = self.query.limit().unwrap_or(usize::MAX);
         let is_immediate = self.query.can_stream_results();
+        let mut logged = self.query.skipped();
         while !(self.consumer.is_idle() || is_immediate && rows.row_count() >= limit) {
             let silence_max =
                 if self.query.is_push { timeouts.push_idle_timeout } else { Some(timeouts.stall_timeout) };
@@ -193,6 +194,10 @@ impl<'a> TransientQueryFeed<'a> {
                 self.process_records(records)?;
             }
             self.process_in_time_order()?;
+            if self.query.skipped() != logged {
+                logged = self.query.skipped();
+                tracing::warn!(topics = ?self.query.topics(), total = %logged, "push query skipped records");
+            }
             if is_immediate {
                 emit_results(&mut self.results, rows, limit)?;
                 // Deliver rows as soon as they arrive.

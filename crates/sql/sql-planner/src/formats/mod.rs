@@ -82,6 +82,8 @@ pub(crate) struct SerdeLayout {
     pub(crate) columns: Vec<(String, Type)>,
     /// Whether a single column is wrapped in an object.
     pub(crate) wraps_single_value: bool,
+    /// Whether a number with a fraction is unreadable as an integer. If false, it is truncated, as in ksqlDB.
+    pub(crate) rejects_fractions: bool,
     /// Schemas of the topic's keys or values. Set only for schema-based formats.
     pub(crate) schemas: Option<Arc<TopicSchemas>>,
 }
@@ -148,7 +150,7 @@ impl SerdeLayout {
     /// value, if the format supports both.
     pub(crate) fn new(format: Format, columns: Vec<(String, Type)>, wraps_one: bool) -> SerdeLayout {
         let wraps_single_value = wraps_one || columns.len() != 1 || format.always_wraps_single_value();
-        SerdeLayout { format, columns, wraps_single_value, schemas: None }
+        SerdeLayout { format, columns, wraps_single_value, rejects_fractions: false, schemas: None }
     }
 
     /// If the format is schema-based, configures this layout to read and write with the schemas of `subject`.
@@ -172,7 +174,8 @@ impl SerdeLayout {
     /// Returns a serialization layout with the same format and options but different columns. The new layout looks up
     /// its schema again when it first writes a record.
     pub(crate) fn with_columns(&self, columns: Vec<(String, Type)>) -> SerdeLayout {
-        let layout = SerdeLayout::new(self.format, columns, self.wraps_single_value);
+        let mut layout = SerdeLayout::new(self.format, columns, self.wraps_single_value);
+        layout.rejects_fractions = self.rejects_fractions;
         match self.schemas.as_deref() {
             Some(old) => layout.with_schemas(old.registry.as_ref(), old.subject.clone(), old.options.clone()),
             None => layout,
@@ -299,6 +302,8 @@ impl SerdeLayout {
         is_needed: impl Fn(usize) -> bool,
         mut found: impl FnMut(usize, Value),
     ) -> Option<()> {
+        reader.rejects_fractions = self.rejects_fractions;
+        reader.nested_values_left = crate::limits::NESTED_VALUES_MAX;
         match &self.columns[..] {
             [(_, ty)] if !self.wraps_single_value => found(0, reader.read_value(ty).ok()?),
             columns if reader.peek() == b'{' => {

@@ -109,7 +109,7 @@ impl SourceReader {
         let source = &*self.source;
         let mut row = if self.uses_any_column { empty_row(self.column_count) } else { Vec::new() };
         let mut key = raw.key.filter(|_| source.key_column_count() > 0).map(<[u8]>::to_vec);
-        let (mut window, mut nested_values_left) = (None, usize::MAX);
+        let (mut window, mut nested_values_left) = (None, crate::limits::NESTED_VALUES_MAX);
         if let Some(bytes) = raw.key.filter(|_| source.key_column_count() > 0) {
             let (bare, found) = split_window_suffix(bytes, source.window)?;
             window = found;

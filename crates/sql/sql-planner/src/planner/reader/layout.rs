@@ -38,6 +38,7 @@ impl LayoutDecoder {
             (Format::Json, columns) => {
                 let mut reader = Reader::new(std::str::from_utf8(bytes).ok()?);
                 reader.nested_values_left = *nested_values_left;
+                reader.rejects_fractions = self.layout.rejects_fractions;
                 let read = match columns {
                     [(_, ty)] if !self.layout.wraps_single_value => reader.read_column(ty, self.targets[0], sink),
                     _ => reader.read_columns(columns, self.has_distinct_names, &self.targets, sink),
