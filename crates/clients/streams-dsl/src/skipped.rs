@@ -64,12 +64,6 @@ impl SkipCounts {
         }
     }
 
-    /// Returns whether all counts are zero.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        *self == SkipCounts::default()
-    }
-
     /// Returns the counts with each one limited to 1. Use this for the counts of a single input record, which several
     /// windows or operators may have skipped.
     #[must_use]

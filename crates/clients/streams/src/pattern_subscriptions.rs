@@ -60,7 +60,8 @@ impl PatternResolver<'_> {
         // forever. It must not match the topic used for remote queries either, because that is not input data.
         let [unreadable, failed] = [&self.options.on_decode_error, &self.options.failed]
             .map(|policy| policy.dead_letter_topic(self.application));
-        let app_topics = [unreadable, failed, Some(remote_queries::query_topic_name(self.application))];
+        let late = self.options.on_late_record.as_ref().and_then(|policy| policy.dead_letter_topic(self.application));
+        let app_topics = [unreadable, failed, late, Some(remote_queries::query_topic_name(self.application))];
         let topics = cluster.topics.values().filter(|topic| {
             !topic.internal && !app_topics.iter().flatten().any(|app_topics| *app_topics == topic.name)
         });

@@ -178,7 +178,7 @@ impl SqlRestServer {
         let has_cluster = self.client.refresh_all().await.is_ok();
         let has_statements = self.entry.is_read();
         let failed_queries = self.entry.failed_query_count().await;
-        // A failed query does not change the status code. All nodes report it, so a load balancer would remove them all.
+        // A failed query does not change the status code. Otherwise a load balancer would remove every node.
         let can_serve = has_cluster && has_statements;
         let detail = |is_healthy: bool| json!({ "isHealthy": is_healthy });
         let body = json!({

@@ -127,7 +127,7 @@ impl Worker {
                 None => None,
             };
             let Some(name) = destination else {
-                tracing::warn!(%application, "skipping the record in {topic}-{partition} at offset {offset}: {message}");
+                tracing::warn!("skipping the record in {topic}-{partition} at offset {offset}: {message}");
                 continue;
             };
             tracing::warn!(
