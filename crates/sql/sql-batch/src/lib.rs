@@ -1,1 +1,32 @@
-//! Bounded queries.
+//! Bounded SQL queries on Apache DataFusion, with PostgreSQL's semantics.
+//!
+//! A bounded query reads the records that its topics hold when it starts, and then ends. [`BatchEngine::plan`] takes a
+//! statement through these steps:
+//!
+//! 1. `syntax` parses the text, normalizes names, and rejects everything but the supported clauses of a query.
+//! 2. `resolve` looks up streams and tables, expands `*`, resolves `USING` and `NATURAL` joins, and rewrites Thalweg's
+//!    own syntax, such as `WINDOW TUMBLING`, to standard SQL.
+//! 3. `postgres` rewrites whatever DataFusion would evaluate differently from PostgreSQL.
+//! 4. DataFusion plans the result, with one `scan` provider for each stream or table.
+//!
+//! [`BoundedQuery::execute`] runs the plan on the engine's threads, within the limits that `budget` enforces.
+
+mod budget;
+mod columns;
+mod encoder;
+mod engine;
+mod error;
+mod functions;
+mod postgres;
+mod query;
+mod resolve;
+mod scan;
+mod syntax;
+
+pub use columns::{array_to_values, arrow_type, batch_name, sql_type, values_to_array};
+pub use datafusion::arrow;
+pub use encoder::{FileEncoder, FileFormat};
+pub use engine::{BatchEngine, EngineOptions, StatementContext};
+pub use error::BatchError;
+pub use query::{BoundedQuery, ResultColumn, RunningQuery};
+pub use scan::{KafkaTopicReader, MemoryTopicReader, ScanWarnings, TopicReader};

@@ -1,1 +1,10 @@
-//! Tests.
+//! Tests of bounded queries. They share one executable, because linking DataFusion is slow.
+
+#[path = "bounded/engine.rs"]
+mod engine;
+#[path = "bounded/fixture.rs"]
+mod fixture;
+#[path = "bounded/postgres.rs"]
+mod postgres;
+#[path = "bounded/scan.rs"]
+mod scan;
