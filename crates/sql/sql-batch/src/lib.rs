@@ -22,6 +22,7 @@ mod query;
 mod resolve;
 mod scan;
 mod syntax;
+mod threads;
 
 pub use columns::{array_to_values, arrow_type, batch_name, sql_type, values_to_array};
 pub use datafusion::arrow;

@@ -1,0 +1,65 @@
+//! The limits of a statement on memory, disk space and uninterrupted CPU time.
+
+mod checkpoint;
+mod memory;
+mod spill;
+
+pub(crate) use checkpoint::{add_checkpoints, is_checkpoint_line};
+
+use datafusion::error::Result;
+use datafusion::execution::disk_manager::{DiskManager, DiskManagerMode};
+use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
+use memory::{SharedMemory, StatementPool};
+use spill::SpillDirectory;
+use std::path::Path;
+use std::sync::Arc;
+
+/// A statement gets one parallel partition for each multiple of this size in its memory limit.
+pub(crate) const MIN_PARTITION_BYTES: usize = 32 << 20;
+
+/// Maximum number of spill files that one operator merges at a time. A merge without this limit takes all free memory,
+/// and leaves none for the operator that consumes its output.
+const MAX_MERGE_FAN_IN: usize = 8;
+
+/// The memory and spill space that all statements share.
+pub(crate) struct Budgets {
+    memory: Arc<SharedMemory>,
+    shared_env: Arc<RuntimeEnv>,
+    _spill_directory: Option<SpillDirectory>,
+}
+
+impl Budgets {
+    pub(crate) fn new(memory_limit_bytes: usize, spill_dir: Option<&Path>, max_spill_bytes: u64) -> Result<Budgets> {
+        let parent = spill_dir.map_or_else(std::env::temp_dir, Path::to_path_buf);
+        let directory = match (max_spill_bytes > 0).then(|| SpillDirectory::create(&parent)) {
+            Some(Ok(directory)) => Some(directory),
+            Some(Err(error)) => {
+                let parent = parent.display();
+                tracing::warn!(%parent, %error, "failed to create a spill directory; queries must fit in memory");
+                None
+            }
+            None => None,
+        };
+        let mode = match &directory {
+            Some(directory) => DiskManagerMode::Directories(vec![directory.path.clone()]),
+            None => DiskManagerMode::Disabled,
+        };
+        let disk = DiskManager::builder()
+            .with_mode(mode)
+            .with_max_temp_directory_size(max_spill_bytes)
+            .with_max_spill_merge_fan_in(MAX_MERGE_FAN_IN);
+        let shared_env = RuntimeEnvBuilder::new().with_disk_manager_builder(disk).build_arc()?;
+        Ok(Budgets { memory: Arc::new(SharedMemory::new(memory_limit_bytes)), shared_env, _spill_directory: directory })
+    }
+
+    /// Returns the memory limit of a statement that asks for `requested_bytes`.
+    pub(crate) fn statement_limit(&self, requested_bytes: usize) -> usize {
+        requested_bytes.min(self.memory.limit_bytes)
+    }
+
+    /// Returns the environment of one statement.
+    pub(crate) fn runtime_env(&self, limit_bytes: usize) -> Result<Arc<RuntimeEnv>> {
+        let pool = StatementPool::new(limit_bytes, Arc::clone(&self.memory));
+        RuntimeEnvBuilder::from_runtime_env(&self.shared_env).with_memory_pool(Arc::new(pool)).build_arc()
+    }
+}

@@ -1,0 +1,54 @@
+//! The private directory that holds an engine's spill files.
+//!
+//! An engine locks its directory while it runs. A directory that is not locked was left by a process that was killed,
+//! and the next engine removes it.
+
+use std::fs::{self, DirBuilder, File};
+use std::hash::{BuildHasher, RandomState};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+const PREFIX: &str = "thalweg-spill-";
+
+pub(super) struct SpillDirectory {
+    pub(super) path: PathBuf,
+    _lock: File,
+}
+
+impl SpillDirectory {
+    pub(super) fn create(parent: &Path) -> io::Result<SpillDirectory> {
+        fs::create_dir_all(parent)?;
+        for entry in fs::read_dir(parent)? {
+            let entry = entry?;
+            let is_candidate = entry.file_name().to_string_lossy().starts_with(PREFIX)
+                && entry.file_type().is_ok_and(|kind| kind.is_dir());
+            // Another user's directory cannot be opened, and a running engine's directory cannot be locked.
+            if is_candidate && File::open(entry.path()).is_ok_and(|directory| directory.try_lock().is_ok()) {
+                remove(&entry.path());
+            }
+        }
+        // The directory gets its prefix only after it is locked, so that no other engine removes it in between.
+        let id = RandomState::new().hash_one(std::process::id());
+        let (new, path) = (parent.join(format!(".{PREFIX}{id:016x}")), parent.join(format!("{PREFIX}{id:016x}")));
+        DirBuilder::new().mode(0o700).create(&new)?;
+        let lock = File::open(&new)?;
+        lock.lock()?;
+        fs::rename(&new, &path)?;
+        Ok(SpillDirectory { path, _lock: lock })
+    }
+}
+
+impl Drop for SpillDirectory {
+    fn drop(&mut self) {
+        remove(&self.path);
+    }
+}
+
+fn remove(path: &Path) {
+    if let Err(error) = fs::remove_dir_all(path)
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        tracing::warn!(path = %path.display(), %error, "failed to remove a spill directory");
+    }
+}

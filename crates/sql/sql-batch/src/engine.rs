@@ -1,0 +1,154 @@
+//! The entry point for bounded queries, and the state that they share.
+
+use crate::budget::{Budgets, MIN_PARTITION_BYTES};
+use crate::error::{BatchError, Result};
+use crate::query::{BoundedQuery, PlannedQuery};
+use crate::resolve::{self, DATABASE, Names, SCHEMA};
+use crate::scan::{ScanWarnings, TopicReader, TopicTable};
+use crate::threads::{Threads, until};
+use crate::{functions, postgres, syntax};
+use datafusion::catalog::{
+    CatalogProvider, CatalogProviderList, MemoryCatalogProvider, MemoryCatalogProviderList, MemorySchemaProvider,
+    SchemaProvider, TableProvider,
+};
+use datafusion::execution::config::SessionConfig;
+use datafusion::execution::{SessionState, SessionStateBuilder};
+use datafusion::sql::parser::Statement;
+use sql_planner::Source;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+
+/// The limits of a [`BatchEngine`].
+#[derive(Clone, Debug)]
+pub struct EngineOptions {
+    /// The number of threads that execute queries.
+    pub threads: usize,
+    /// The memory limit of all statements together, in bytes.
+    pub memory_limit_bytes: usize,
+    /// The directory in which the engine creates a private directory for spill files. `None` selects the system's
+    /// temporary directory.
+    pub spill_dir: Option<PathBuf>,
+    /// The limit on the spill files of all statements together, in bytes. 0 disables spilling.
+    pub max_spill_bytes: u64,
+}
+
+/// The data that a statement may read, and its limits.
+#[derive(Clone, Debug)]
+pub struct StatementContext {
+    /// The streams and tables that the user may see.
+    pub sources: Vec<Arc<Source>>,
+    /// Reads topics with the user's permissions.
+    pub reader: Arc<dyn TopicReader>,
+    /// The memory limit of the statement, in bytes.
+    pub memory_limit_bytes: usize,
+    /// The time limit, which counts from the call of [`BatchEngine::plan`] until the last batch has been produced.
+    pub timeout: Option<Duration>,
+    /// The value of `current_user`.
+    pub user: String,
+}
+
+/// Plans and runs bounded queries on its own threads, which start when the first statement is planned.
+pub struct BatchEngine {
+    options: EngineOptions,
+    threads: OnceLock<Result<Arc<Threads>>>,
+    planner: Arc<OnceLock<Result<Planner>>>,
+}
+
+impl std::fmt::Debug for BatchEngine {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("BatchEngine").field("options", &self.options).finish_non_exhaustive()
+    }
+}
+
+impl BatchEngine {
+    /// Creates an engine without starting any thread.
+    #[must_use]
+    pub fn new(options: EngineOptions) -> BatchEngine {
+        BatchEngine { options, threads: OnceLock::new(), planner: Arc::default() }
+    }
+
+    /// Plans one `SELECT`, `WITH`, `VALUES` or `TABLE` statement, or `EXPLAIN` of one. Reads no records.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`BatchError`] if the statement is invalid or unsupported, or if the timeout expires.
+    pub async fn plan(&self, text: &str, context: StatementContext) -> Result<BoundedQuery> {
+        let threads = self.threads.get_or_init(|| Threads::start(self.options.threads).map(Arc::new)).clone()?;
+        let deadline = context.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+        let (planner, options, text) = (Arc::clone(&self.planner), self.options.clone(), text.to_owned());
+        let handle = threads.handle.clone();
+        // Planning never yields, so it must not occupy a thread that executes queries.
+        let planning = threads.handle.spawn_blocking(move || {
+            let planner = planner.get_or_init(|| Planner::new(&options)).as_ref().map_err(BatchError::clone)?;
+            planner.plan(&text, &context, &handle)
+        });
+        let waiting = threads.handle.spawn(until(deadline, async { planning.await? }));
+        Ok(BoundedQuery::new(waiting.await??, threads, deadline))
+    }
+}
+
+/// The state that all statements start from.
+struct Planner {
+    template: SessionState,
+    budgets: Budgets,
+    threads: usize,
+}
+
+impl Planner {
+    fn new(options: &EngineOptions) -> Result<Planner> {
+        let config = SessionConfig::new()
+            .with_default_catalog_and_schema(DATABASE, SCHEMA)
+            .with_create_default_catalog_and_schema(false);
+        let builder = SessionStateBuilder::new().with_default_features().with_config(config);
+        let template = functions::register(postgres::configure(builder))?;
+        let budgets = Budgets::new(options.memory_limit_bytes, options.spill_dir.as_deref(), options.max_spill_bytes)?;
+        Ok(Planner { template, budgets, threads: options.threads.max(1) })
+    }
+
+    fn plan(&self, text: &str, context: &StatementContext, handle: &Handle) -> Result<PlannedQuery> {
+        let warnings = Arc::new(ScanWarnings::default());
+        let open_table = |source: Arc<Source>| -> Arc<dyn TableProvider> {
+            Arc::new(TopicTable::new(source, Arc::clone(&context.reader), Arc::clone(&warnings)))
+        };
+        let mut statement = syntax::parse(text)?;
+        let names = resolve::resolve(&mut statement, &context.sources, &open_table, &context.user)?;
+        syntax::check_call_modifiers(&statement, &self.template)?;
+        postgres::rewrite_statement(&mut statement)?;
+        syntax::rename_duplicate_columns(&mut statement)?;
+        let memory_limit_bytes = self.budgets.statement_limit(context.memory_limit_bytes);
+        let state = self.statement_state(&names, memory_limit_bytes)?;
+        let plan = handle.block_on(state.statement_to_plan(Statement::Statement(Box::new(statement))))?;
+        PlannedQuery::new(state, plan, &names, warnings, memory_limit_bytes)
+    }
+
+    /// Returns a session that has only the tables of one statement, its own memory limit, and its own `now()`.
+    fn statement_state(&self, names: &Names, memory_limit_bytes: usize) -> Result<SessionState> {
+        let schema = MemorySchemaProvider::new();
+        for (name, table) in &names.tables {
+            schema.register_table(name.clone(), Arc::clone(&table.provider))?;
+        }
+        let catalog = MemoryCatalogProvider::new();
+        catalog.register_schema(SCHEMA, Arc::new(schema))?;
+        let catalogs = MemoryCatalogProviderList::new();
+        catalogs.register_catalog(DATABASE.to_owned(), Arc::new(catalog));
+
+        // Each partition of each operator needs room for several batches, even while it spills.
+        let partitions = (memory_limit_bytes / MIN_PARTITION_BYTES).clamp(1, self.threads);
+        let partition_bytes = memory_limit_bytes / partitions;
+        let config = self.template.config().clone()
+            .with_target_partitions(partitions)
+            .with_batch_size((partition_bytes >> 14).clamp(128, 8192))
+            .with_sort_spill_reservation_bytes((partition_bytes / 16).min(10 << 20))
+            .with_sort_in_place_threshold_bytes((partition_bytes / 32).min(1 << 20));
+        let mut state = SessionStateBuilder::new_from_existing(self.template.clone())
+            .with_config(config)
+            .with_catalog_list(Arc::new(catalogs))
+            .with_runtime_env(self.budgets.runtime_env(memory_limit_bytes)?)
+            .build();
+        state.mark_start_execution();
+        Ok(state)
+    }
+}

@@ -1,0 +1,51 @@
+//! The functions and operators of continuous queries that standard SQL lacks, and limits on DataFusion's own functions.
+
+mod adapter;
+mod limited;
+mod operators;
+
+pub(crate) use operators::TIME_COLUMNS;
+
+use adapter::Adapter;
+use datafusion::error::{DataFusionError, Result};
+use datafusion::execution::{FunctionRegistry, SessionState, SessionStateBuilder};
+use datafusion::logical_expr::ScalarUDF;
+use limited::{ESTIMATORS, Limited};
+use operators::Operators;
+use sql_planner::ScalarFunction;
+use std::sync::Arc;
+
+/// DataFusion's functions that build an array of any requested size, outside the memory pool. The table function
+/// `generate_series` is not affected.
+const REMOVED: [&str; 4] = ["array_repeat", "array_resize", "range", "generate_series"];
+
+/// Names that PostgreSQL lacks, and that mean something else in DataFusion than in continuous queries.
+const OVERRIDDEN: [&str; 2] = ["from_unixtime", "instr"];
+
+/// Maximum size in bytes of the results of one function for one batch of rows.
+const MAX_RESULT_BYTES: usize = 256 << 20;
+
+/// Builds the session with the functions of this module.
+pub(crate) fn register(mut builder: SessionStateBuilder) -> Result<SessionState> {
+    builder.expr_planners().get_or_insert_default().insert(0, Arc::new(Operators));
+    let mut state = builder.build();
+    for function in ScalarFunction::all() {
+        let name = function.name().to_lowercase();
+        if OVERRIDDEN.contains(&name.as_str()) || !state.scalar_functions().contains_key(&name) {
+            state.register_udf(Arc::new(ScalarUDF::new_from_impl(Adapter::new(name, function))))?;
+        }
+    }
+    for name in REMOVED {
+        state.deregister_udf(name)?;
+    }
+    for (name, _) in ESTIMATORS {
+        let inner = state.udf(name)?;
+        state.register_udf(Arc::new(ScalarUDF::new_from_impl(Limited { name, inner })))?;
+    }
+    Ok(state)
+}
+
+fn result_too_large(function: &str) -> DataFusionError {
+    let message = format!("the results of {function} would exceed {MAX_RESULT_BYTES} bytes; request shorter values");
+    DataFusionError::ResourcesExhausted(message)
+}

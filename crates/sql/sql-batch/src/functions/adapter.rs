@@ -1,0 +1,73 @@
+//! Calls a scalar function of continuous queries from DataFusion, one row at a time.
+
+use super::{MAX_RESULT_BYTES, result_too_large};
+use crate::columns::{array_to_values, arrow_type, sql_type, values_to_array};
+use datafusion::arrow::datatypes::DataType;
+use datafusion::error::{DataFusionError, Result};
+use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility};
+use sql_planner::{ScalarCall, ScalarFunction, Type, Value};
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(super) struct Adapter {
+    name: String,
+    function: ScalarFunction,
+    signature: Signature,
+}
+
+impl Adapter {
+    pub(super) fn new(name: String, function: ScalarFunction) -> Adapter {
+        Adapter { name, function, signature: Signature::user_defined(Volatility::Immutable) }
+    }
+
+    fn resolve(&self, arguments: &[DataType]) -> Result<ScalarCall> {
+        let types: Vec<Type> = arguments.iter().map(argument_type).collect();
+        // Many integer expressions are BIGINT here and INT in a continuous query. The cast fails if a value is too large.
+        let narrowed: Vec<Type> = types.iter().map(|ty| if *ty == Type::BigInt { Type::Int } else { ty.clone() }).collect();
+        let call = self.function.resolve(&types).or_else(|error| self.function.resolve(&narrowed).map_err(|_| error));
+        call.map_err(DataFusionError::Plan)
+    }
+}
+
+fn argument_type(ty: &DataType) -> Type {
+    if *ty == DataType::Null { Type::Null } else { sql_type(ty) }
+}
+
+impl ScalarUDFImpl for Adapter {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn coerce_types(&self, arguments: &[DataType]) -> Result<Vec<DataType>> {
+        let call = self.resolve(arguments)?;
+        let coerce = |(found, expected): (&DataType, &Type)| {
+            if argument_type(found) == *expected { found.clone() } else { arrow_type(expected) }
+        };
+        Ok(arguments.iter().zip(&call.arguments).map(coerce).collect())
+    }
+
+    fn return_type(&self, arguments: &[DataType]) -> Result<DataType> {
+        Ok(arrow_type(&self.resolve(arguments)?.result))
+    }
+
+    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let call = self.resolve(&args.args.iter().map(ColumnarValue::data_type).collect::<Vec<_>>())?;
+        let mut columns = Vec::new();
+        for argument in &args.args {
+            // A constant becomes one value, which all rows share.
+            columns.push(array_to_values(argument.to_array(1)?.as_ref())?);
+        }
+        let (mut results, mut result_bytes) = (Vec::with_capacity(args.number_rows), 0_usize);
+        for row in 0..args.number_rows {
+            let values: Vec<Value> = columns.iter().map(|column| column[row.min(column.len() - 1)].clone()).collect();
+            let result = call.evaluate(&values, MAX_RESULT_BYTES.saturating_sub(result_bytes));
+            let (value, bytes) = result.ok_or_else(|| result_too_large(&self.name))?;
+            result_bytes += bytes;
+            results.push(value);
+        }
+        Ok(ColumnarValue::Array(values_to_array(&results, &call.result)?))
+    }
+}

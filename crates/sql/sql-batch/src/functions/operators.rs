@@ -1,0 +1,73 @@
+//! Operators that continuous queries define and PostgreSQL rejects: `+` on strings, and the comparison of a time in
+//! milliseconds with a time string, date or timestamp.
+
+use datafusion::arrow::datatypes::{DataType, TimeUnit};
+use datafusion::common::DFSchema;
+use datafusion::error::Result;
+use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
+use datafusion::logical_expr::{Expr, ExprSchemable, Operator, binary_expr, cast, lit};
+use datafusion::sql::sqlparser::ast::BinaryOperator;
+
+/// The columns that hold milliseconds since the Unix epoch.
+pub(crate) const TIME_COLUMNS: [&str; 3] = ["rowtime", "windowstart", "windowend"];
+
+/// About 30,000 years. Added before a division, so that the division also rounds down before 1970.
+const SHIFT_MS: i64 = 1_000_000_000_000_000;
+
+#[derive(Debug)]
+pub(super) struct Operators;
+
+impl ExprPlanner for Operators {
+    fn plan_binary_op(&self, expr: RawBinaryExpr, schema: &DFSchema) -> Result<PlannerResult<RawBinaryExpr>> {
+        let (left, right) = (&expr.left, &expr.right);
+        let operator = match expr.op {
+            BinaryOperator::Plus if is_string(right, schema) && is_string(left, schema) => {
+                return Ok(PlannerResult::Planned(binary_expr(expr.left, Operator::StringConcat, expr.right)));
+            }
+            BinaryOperator::Eq => Operator::Eq,
+            BinaryOperator::NotEq => Operator::NotEq,
+            BinaryOperator::Lt => Operator::Lt,
+            BinaryOperator::LtEq => Operator::LtEq,
+            BinaryOperator::Gt => Operator::Gt,
+            BinaryOperator::GtEq => Operator::GtEq,
+            _ => return Ok(PlannerResult::Original(expr)),
+        };
+        let planned = compare_time(left, operator, right, schema)
+            .or_else(|| compare_time(right, operator.swap()?, left, schema));
+        Ok(match planned {
+            Some(planned) => PlannerResult::Planned(planned),
+            None => PlannerResult::Original(expr),
+        })
+    }
+}
+
+/// An expression whose type is invalid is not a string. The analyzer reports its error.
+fn is_string(expr: &Expr, schema: &DFSchema) -> bool {
+    matches!(expr.get_type(schema), Ok(DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View))
+}
+
+/// Plans `millis operator time` if `millis` is one of [`TIME_COLUMNS`]. The time is converted instead of the column, so
+/// that a constant time becomes an integer literal, which a scan can use as a bound.
+fn compare_time(millis: &Expr, operator: Operator, time: &Expr, schema: &DFSchema) -> Option<Expr> {
+    let Expr::Column(column) = millis else { return None };
+    if !TIME_COLUMNS.contains(&column.name.as_str()) || millis.get_type(schema).ok()? != DataType::Int64 {
+        return None;
+    }
+    if let Expr::Literal(value, _) = time
+        && let Some(Some(text)) = value.try_as_str()
+    {
+        return Some(binary_expr(millis.clone(), operator, lit(sql_planner::parse_timestamp_ms(text)?)));
+    }
+    if !matches!(time.get_type(schema).ok()?, DataType::Timestamp(..) | DataType::Date32) {
+        return None;
+    }
+    let utc = DataType::Timestamp(TimeUnit::Microsecond, Some("+00:00".into()));
+    let micros = cast(cast(time.clone(), utc), DataType::Int64);
+    let rounding = match operator {
+        Operator::GtEq | Operator::Lt => 999,
+        Operator::Gt | Operator::LtEq => 0,
+        _ => return Some(binary_expr(millis.clone() * lit(1000_i64), operator, micros)),
+    };
+    let bound = (micros + lit(SHIFT_MS * 1000 + rounding)) / lit(1000_i64) - lit(SHIFT_MS);
+    Some(binary_expr(millis.clone(), operator, bound))
+}

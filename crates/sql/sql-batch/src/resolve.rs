@@ -1,0 +1,329 @@
+//! Resolves the names in `FROM`, and rewrites everything that depends on the columns of a relation.
+//!
+//! DataFusion has no hidden columns, and it does not merge the columns of `USING` as PostgreSQL does. This pass
+//! therefore replaces `*` with a list of columns, and `USING` and `NATURAL` with `ON`. Inner queries are resolved first,
+//! so the columns of a subquery are known when the query around it is resolved.
+
+mod calls;
+mod scope;
+mod template;
+mod windows;
+
+use crate::columns::{PSEUDOCOLUMNS, batch_name};
+use crate::error::{BatchError, Result};
+use crate::syntax::{self, MAX_RELATIONS, flow, item_name, quoted, simple_name};
+use datafusion::catalog::TableProvider;
+use datafusion::sql::sqlparser::ast::{
+    Expr, FunctionArg, FunctionArgExpr, Ident, ObjectName, OrderBy, OrderByKind, Query, Select, SelectItem, SetExpr,
+    Statement, TableAlias, TableAliasColumnDef, TableFactor, TableWithJoins, VisitorMut, With,
+};
+use scope::{Relation, Scope};
+use sql_planner::Source;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+/// The name of the only database.
+pub(crate) const DATABASE: &str = "thalweg";
+/// The name of the schema that holds all streams and tables.
+pub(crate) const SCHEMA: &str = "public";
+
+/// A stream or table that a statement reads.
+#[derive(Clone)]
+pub(crate) struct Table {
+    pub(crate) source: Arc<Source>,
+    pub(crate) provider: Arc<dyn TableProvider>,
+}
+
+impl Table {
+    /// Returns the columns that `*` selects.
+    fn visible_columns(&self) -> Vec<String> {
+        let schema = self.provider.schema();
+        let names = schema.fields().iter().map(|field| field.name());
+        names.filter(|name| !PSEUDOCOLUMNS.contains(&name.as_str())).cloned().collect()
+    }
+}
+
+/// Creates the provider of a stream or table.
+pub(crate) type OpenTable<'a> = &'a dyn Fn(Arc<Source>) -> Arc<dyn TableProvider>;
+
+/// The names that a statement uses.
+#[derive(Default)]
+pub(crate) struct Names {
+    /// The streams and tables that the statement reads, by the name that DataFusion sees.
+    pub(crate) tables: BTreeMap<String, Table>,
+    /// PostgreSQL's and the catalog's spelling of columns and aliases, by the name that DataFusion sees.
+    spellings: BTreeMap<String, (String, String)>,
+}
+
+impl Names {
+    /// Returns PostgreSQL's and the catalog's spelling of a result column.
+    pub(crate) fn spell(&self, column: &str) -> (String, String) {
+        let name = syntax::original_name(column);
+        self.spellings.get(name).cloned().unwrap_or_else(|| {
+            let stored = if name.contains(char::is_uppercase) { name.to_owned() } else { name.to_uppercase() };
+            (name.to_owned(), stored)
+        })
+    }
+
+    fn record_alias(&mut self, alias: &Ident) {
+        self.spellings.insert(alias.value.clone(), (syntax::postgres_spelling(alias), syntax::stored_spelling(alias)));
+    }
+}
+
+/// Rewrites a parsed statement to standard SQL. `user` is the value of `current_user`.
+pub(crate) fn resolve(statement: &mut Statement, sources: &[Arc<Source>], open_table: OpenTable<'_>, user: &str) -> Result<Names> {
+    let names = Names::default();
+    let mut resolver = Resolver { sources, open_table, user, names, ctes: Vec::new(), open: Vec::new(), relations: 0 };
+    syntax::visit(statement, &mut resolver)?;
+    syntax::standardize_quotes(statement)?;
+    Ok(resolver.names)
+}
+
+/// A common table expression that is in scope.
+struct CommonTable {
+    name: String,
+    columns: Option<Vec<String>>,
+    /// The number of relations that each reference adds to the plan.
+    relations: usize,
+}
+
+struct Resolver<'a> {
+    sources: &'a [Arc<Source>],
+    open_table: OpenTable<'a>,
+    user: &'a str,
+    names: Names,
+    ctes: Vec<CommonTable>,
+    /// For each query that is being visited: its resolved `WITH` clause, and the length of `ctes` outside the query.
+    open: Vec<(Option<With>, usize)>,
+    /// The number of relations in the plan, with each common table expression expanded.
+    relations: usize,
+}
+
+impl VisitorMut for Resolver<'_> {
+    type Break = BatchError;
+
+    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<BatchError> {
+        let (mut with, outer_ctes) = (query.with.take(), self.ctes.len());
+        let result = with.as_mut().map_or(Ok(()), |with| self.resolve_with(with));
+        self.open.push((with, outer_ctes));
+        flow(result)
+    }
+
+    fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<BatchError> {
+        let result = self.resolve_body(&mut query.body, query.order_by.as_mut());
+        let (with, outer_ctes) = self.open.pop().expect("each query should be entered before it is left");
+        query.with = with;
+        self.ctes.truncate(outer_ctes);
+        flow(result)
+    }
+}
+
+impl Resolver<'_> {
+    fn resolve_with(&mut self, with: &mut With) -> Result<()> {
+        for cte in &mut with.cte_tables {
+            let (name, outer_relations) = (cte.alias.name.value.clone(), self.relations);
+            if with.recursive {
+                let columns = self.apply_alias(&mut cte.alias, None);
+                self.ctes.push(CommonTable { name: name.clone(), columns, relations: 0 });
+            }
+            syntax::visit(&mut *cte.query, self)?;
+            let columns = self.apply_alias(&mut cte.alias, output_columns(&cte.query.body));
+            self.ctes.push(CommonTable { name, columns, relations: self.relations - outer_relations });
+            self.relations = outer_relations;
+        }
+        Ok(())
+    }
+
+    fn resolve_body(&mut self, body: &mut SetExpr, order_by: Option<&mut OrderBy>) -> Result<()> {
+        match body {
+            SetExpr::Select(select) => self.resolve_select(select, order_by),
+            SetExpr::SetOperation { left, right, .. } => {
+                // The left side names the result columns, so its spellings are recorded last.
+                self.resolve_body(right, None)?;
+                self.resolve_body(left, None)
+            }
+            SetExpr::Values(values) => calls::rewrite(values, &Scope::default(), self.user),
+            SetExpr::Query(_) => Ok(()),
+            _ => Err(BatchError::unsupported("this kind of subquery")),
+        }
+    }
+
+    fn resolve_select(&mut self, select: &mut Select, order_by: Option<&mut OrderBy>) -> Result<()> {
+        // The conditions in FROM have their own scopes, so FROM is kept out of the rewrite below.
+        let mut from = std::mem::take(&mut select.from);
+        let window = windows::take_window(&mut from)?;
+        let mut scope = Scope::default();
+        for tables in &mut from {
+            scope.append(self.resolve_joins(tables)?);
+        }
+        for item in &select.projection {
+            if let SelectItem::ExprWithAlias { alias, .. } = item {
+                self.names.record_alias(alias);
+            }
+        }
+        let written = select.projection.clone();
+        calls::rewrite(select, &scope, self.user)?;
+        select.projection.iter_mut().zip(&written).for_each(|(item, written)| keep_name(item, written));
+        select.projection = scope.expand_wildcards(std::mem::take(&mut select.projection))?;
+        if let Some(OrderBy { kind: OrderByKind::Expressions(keys), .. }) = order_by {
+            for key in keys {
+                let is_output = matches!(&key.expr, Expr::Identifier(name)
+                    if select.projection.iter().any(|item| item_name(item) == Some(name.value.as_str())));
+                if !is_output {
+                    calls::rewrite(&mut key.expr, &scope, self.user)?;
+                }
+            }
+        }
+        select.from = from;
+        window.map_or(Ok(()), |window| windows::apply_window(window, select, &scope))
+    }
+
+    fn resolve_joins(&mut self, tables: &mut TableWithJoins) -> Result<Scope> {
+        let mut scope = self.resolve_factor(&mut tables.relation)?;
+        for join in &mut tables.joins {
+            let right = self.resolve_factor(&mut join.relation)?;
+            if let Some(condition) = scope.join(right, &mut join.join_operator)? {
+                windows::apply_within(condition, &mut scope)?;
+                calls::rewrite(condition, &scope, self.user)?;
+            }
+        }
+        Ok(scope)
+    }
+
+    fn resolve_factor(&mut self, factor: &mut TableFactor) -> Result<Scope> {
+        self.count_relations(1)?;
+        if let Some(relation) = self.resolve_latest(factor)? {
+            return Ok(Scope::of(relation));
+        }
+        let (default_name, alias, columns) = match factor {
+            TableFactor::NestedJoin { table_with_joins, .. } => return self.resolve_joins(table_with_joins),
+            TableFactor::Table { name, alias, args: None, .. } => return self.resolve_table(name, alias).map(Scope::of),
+            TableFactor::Table { name, alias, .. } | TableFactor::Function { name, alias, .. } => {
+                (last_part(name)?.value.clone(), alias, None)
+            }
+            TableFactor::UNNEST { alias, .. } => ("unnest".to_owned(), alias, None),
+            TableFactor::Derived { subquery, alias, .. } => {
+                (format!("subquery {}", self.relations), alias, output_columns(&subquery.body))
+            }
+            _ => return Err(BatchError::unsupported("this kind of FROM item")),
+        };
+        let alias = alias.get_or_insert_with(|| template::alias(&default_name));
+        let columns = self.apply_alias(alias, columns);
+        Ok(Scope::of(Relation { name: alias.name.value.clone(), columns, has_pseudocolumns: false }))
+    }
+
+    fn resolve_table(&mut self, name: &ObjectName, alias: &mut Option<TableAlias>) -> Result<Relation> {
+        let cte = simple_name(name).and_then(|name| self.ctes.iter().rfind(|cte| cte.name == name.value));
+        let (mut columns, has_pseudocolumns) = match cte.map(|cte| (cte.columns.clone(), cte.relations)) {
+            Some((columns, relations)) => {
+                self.count_relations(relations)?;
+                (columns, false)
+            }
+            None => (Some(self.find_table(name)?.visible_columns()), true),
+        };
+        let Some(alias) = alias else {
+            return Ok(Relation { name: last_part(name)?.value.clone(), columns, has_pseudocolumns });
+        };
+        if has_pseudocolumns && !alias.columns.is_empty() {
+            return Err(BatchError::unsupported("a list of column aliases for a stream or table"));
+        }
+        columns = self.apply_alias(alias, columns);
+        Ok(Relation { name: alias.name.value.clone(), columns, has_pseudocolumns })
+    }
+
+    /// Rewrites `factor` if it is `LATEST(table)`.
+    fn resolve_latest(&mut self, factor: &mut TableFactor) -> Result<Option<Relation>> {
+        let TableFactor::Table { name, alias, args, .. } = factor else { return Ok(None) };
+        let table = match (simple_name(name), args.as_ref().map(|args| args.args.as_slice())) {
+            (Some(function), Some([FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Identifier(table)))]))
+                if function.value == "latest" =>
+            {
+                table.clone()
+            }
+            _ => return Ok(None),
+        };
+        (*name, *args) = (ObjectName::from(vec![table]), None);
+        let (source, relation) = (self.find_table(name)?.source, self.resolve_table(name, alias)?);
+        windows::keep_latest_window(factor, &relation.name, &source)?;
+        Ok(Some(relation))
+    }
+
+    fn find_table(&mut self, name: &ObjectName) -> Result<Table> {
+        let table = last_part(name)?;
+        let qualifiers = name.0.iter().rev().skip(1).map(|part| part.as_ident().map(|part| part.value.as_str()));
+        if name.0.len() > 3 || qualifiers.zip([SCHEMA, DATABASE]).any(|(found, expected)| found != Some(expected)) {
+            let message = format!("relation {name} does not exist; streams and tables are in the schema {SCHEMA}");
+            return Err(BatchError::new("42P01", message));
+        }
+        let stored = syntax::stored_spelling(table);
+        let exact = self.sources.iter().find(|source| source.name == stored);
+        let Some(source) = exact.or_else(|| self.sources.iter().find(|source| batch_name(&source.name) == table.value))
+        else {
+            let message = format!("unknown stream or table {stored}");
+            return Err(BatchError { sqlstate: "42P01", message, missing_table: Some(stored) });
+        };
+        let open_table = self.open_table;
+        let open = || Table { source: Arc::clone(source), provider: open_table(Arc::clone(source)) };
+        let known = self.names.tables.entry(table.value.clone()).or_insert_with(open).clone();
+        if known.source.name != source.name {
+            let feature = format!("reading both {} and {}, whose names differ only in case,", known.source.name, source.name);
+            return Err(BatchError::unsupported(&feature));
+        }
+        for (column, ..) in source.fields() {
+            self.names.spellings.insert(batch_name(column), (batch_name(column), column.to_owned()));
+        }
+        Ok(known)
+    }
+
+    /// Returns the columns of a relation after its alias has renamed them. Completes a list of column aliases that is
+    /// shorter than the relation, which PostgreSQL allows and DataFusion does not.
+    fn apply_alias(&mut self, alias: &mut TableAlias, columns: Option<Vec<String>>) -> Option<Vec<String>> {
+        if alias.columns.is_empty() {
+            return columns;
+        }
+        alias.columns.iter().for_each(|column| self.names.record_alias(&column.name));
+        let remaining = columns.into_iter().flatten().skip(alias.columns.len());
+        alias.columns.extend(remaining.map(|name| TableAliasColumnDef { name: quoted(&name), data_type: None }));
+        Some(alias.columns.iter().map(|column| column.name.value.clone()).collect())
+    }
+
+    fn count_relations(&mut self, count: usize) -> Result<()> {
+        self.relations += count;
+        if self.relations > MAX_RELATIONS {
+            return Err(BatchError::too_complex("tables and subqueries", MAX_RELATIONS));
+        }
+        Ok(())
+    }
+}
+
+fn last_part(name: &ObjectName) -> Result<&Ident> {
+    name.0.last().and_then(|part| part.as_ident()).ok_or_else(|| BatchError::unsupported("a computed table name"))
+}
+
+/// Returns the column names of a resolved query, or `None` unless all are known and distinct.
+fn output_columns(body: &SetExpr) -> Option<Vec<String>> {
+    match body {
+        SetExpr::Select(select) => {
+            let names: Vec<&str> = select.projection.iter().map(item_name).collect::<Option<_>>()?;
+            let is_distinct = names.iter().collect::<BTreeSet<_>>().len() == names.len();
+            is_distinct.then(|| names.into_iter().map(str::to_owned).collect())
+        }
+        SetExpr::Query(query) => output_columns(&query.body),
+        SetExpr::SetOperation { left, .. } => output_columns(left),
+        _ => None,
+    }
+}
+
+/// Gives a result column the name that it was written with, if DataFusion would derive another one from `item`.
+fn keep_name(item: &mut SelectItem, written: &SelectItem) {
+    let (SelectItem::UnnamedExpr(expr), SelectItem::UnnamedExpr(written)) = (&mut *item, written) else { return };
+    let name = match written {
+        Expr::Identifier(_) | Expr::Function(_) if *expr == *written => None,
+        Expr::Function(function) => syntax::function_name(function),
+        _ => syntax::column_name(written).or_else(|| syntax::field_name(written)),
+    };
+    if let Some(name) = name {
+        *item = SelectItem::ExprWithAlias { expr: syntax::take(expr), alias: quoted(name) };
+    }
+}

@@ -1,0 +1,238 @@
+//! Parses a bounded query.
+//!
+//! After [`parse`], every identifier has the spelling that DataFusion sees, and the statement is shallow enough for the
+//! recursive passes that follow.
+
+mod check;
+mod tokens;
+
+pub(crate) use check::{MAX_RELATIONS, check_call_modifiers};
+pub(crate) use tokens::MARKER_QUOTE;
+
+use crate::columns::batch_name;
+use crate::error::{BatchError, Result};
+use datafusion::sql::sqlparser::ast::{
+    AccessExpr, DescribeAlias, Expr, Function, Ident, ObjectName, Select, SelectItem, Statement, Subscript, Value,
+    VisitMut, VisitorMut,
+};
+use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
+use datafusion::sql::sqlparser::parser::{Parser, ParserError};
+use std::collections::HashSet;
+use std::ops::ControlFlow;
+
+/// Maximum nesting of parentheses and subqueries.
+const MAX_NESTING: usize = 200;
+
+/// The quote style of an identifier that was quoted and had no lowercase letter, and that is now in lowercase.
+const FOLDED_QUOTE: char = '`';
+
+/// Separates the name of a column from the number that makes it unique. It starts with a zero-width space.
+const DUPLICATE_SEPARATOR: &str = "\u{200b}:";
+
+/// Parses one query, or `EXPLAIN` of one query.
+pub(crate) fn parse(text: &str) -> Result<Statement> {
+    let tokens = tokens::tokenize(text)?;
+    let mut parser =
+        Parser::new(&PostgreSqlDialect {}).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens);
+    let Ok([mut statement]) = <[Statement; 1]>::try_from(parser.parse_statements()?) else {
+        return Err(BatchError::new("42601", "expected exactly one statement"));
+    };
+    let query = match &mut statement {
+        Statement::Explain {
+            describe_alias: DescribeAlias::Explain,
+            query_plan: false,
+            estimate: false,
+            format: None,
+            analyze,
+            verbose,
+            options,
+            statement,
+        } => {
+            for option in options.take().unwrap_or_default() {
+                match (option.name.value.to_uppercase().as_str(), &option.arg) {
+                    ("ANALYZE", None) => *analyze = true,
+                    ("VERBOSE", None) => *verbose = true,
+                    _ => return Err(BatchError::unsupported(&format!("the EXPLAIN option {option}"))),
+                }
+            }
+            &mut **statement
+        }
+        other => other,
+    };
+    let Statement::Query(query) = query else {
+        return Err(BatchError::new("0A000", "expected SELECT, WITH, VALUES or TABLE, or EXPLAIN of one of them"));
+    };
+    check::check_query(query)?;
+    visit(&mut **query, &mut Normalizer)?;
+    Ok(statement)
+}
+
+impl From<ParserError> for BatchError {
+    fn from(error: ParserError) -> BatchError {
+        let text = match error {
+            ParserError::RecursionLimitExceeded => return BatchError::too_complex("levels of nesting", MAX_NESTING),
+            ParserError::TokenizerError(text) | ParserError::ParserError(text) => text,
+        };
+        let text = text.replacen("Expected: ", "expected ", 1).replacen(", found: ", ", found ", 1);
+        let message = match text.rsplit_once(" at Line: ") {
+            Some((cause, at)) => format!("syntax error at line {}: {cause}", at.replacen("Column:", "column", 1)),
+            None => format!("syntax error: {text}"),
+        };
+        BatchError::new("42601", message)
+    }
+}
+
+/// Runs a visitor that stops with an error.
+pub(crate) fn visit(node: &mut impl VisitMut, visitor: &mut impl VisitorMut<Break = BatchError>) -> Result<()> {
+    node.visit(visitor).break_value().map_or(Ok(()), Err)
+}
+
+/// Converts a result to the return value of a visitor's method.
+pub(crate) fn flow(result: Result<()>) -> ControlFlow<BatchError> {
+    result.map_or_else(ControlFlow::Break, ControlFlow::Continue)
+}
+
+/// Returns the spelling of a normalized identifier in the catalog.
+pub(crate) fn stored_spelling(name: &Ident) -> String {
+    if name.quote_style == Some('"') { name.value.clone() } else { name.value.to_uppercase() }
+}
+
+/// Returns the spelling that PostgreSQL gives to a normalized identifier.
+pub(crate) fn postgres_spelling(name: &Ident) -> String {
+    if name.quote_style == Some(FOLDED_QUOTE) { name.value.to_uppercase() } else { name.value.clone() }
+}
+
+/// Returns an identifier that DataFusion takes verbatim.
+pub(crate) fn quoted(name: &str) -> Ident {
+    Ident::with_quote('"', name)
+}
+
+/// Returns the only part of a name, or `None` if the name is qualified.
+pub(crate) fn simple_name(name: &ObjectName) -> Option<&Ident> {
+    match name.0.as_slice() {
+        [part] => part.as_ident(),
+        _ => None,
+    }
+}
+
+/// Returns the name of a function, unless it is qualified.
+pub(crate) fn function_name(function: &Function) -> Option<&str> {
+    simple_name(&function.name).map(|name| name.value.as_str())
+}
+
+/// Returns the last part of a column reference.
+pub(crate) fn column_name(expr: &Expr) -> Option<&str> {
+    match expr {
+        Expr::Identifier(name) => Some(name.value.as_str()),
+        Expr::CompoundIdentifier(parts) => parts.last().map(|name| name.value.as_str()),
+        _ => None,
+    }
+}
+
+/// Returns the name of a result column that has an alias or is a column reference.
+pub(crate) fn item_name(item: &SelectItem) -> Option<&str> {
+    match item {
+        SelectItem::ExprWithAlias { alias, .. } => Some(alias.value.as_str()),
+        SelectItem::UnnamedExpr(expr) => column_name(expr),
+        _ => None,
+    }
+}
+
+/// Returns the field that `expr` selects from a struct, with `->` or with a dot after a subscript or parenthesis.
+pub(crate) fn field_name(expr: &Expr) -> Option<&str> {
+    let Expr::CompoundFieldAccess { access_chain, .. } = expr else { return None };
+    let AccessExpr::Subscript(Subscript::Index { index: Expr::Value(index) }) = access_chain.last()? else {
+        return None;
+    };
+    if let Value::DoubleQuotedString(name) = &index.value { Some(name.as_str()) } else { None }
+}
+
+/// Replaces the quote style that only [`stored_spelling`] and [`postgres_spelling`] understand with the standard one.
+pub(crate) fn standardize_quotes(statement: &mut Statement) -> Result<()> {
+    struct Quotes;
+    impl VisitorMut for Quotes {
+        type Break = BatchError;
+
+        fn pre_visit_ident(&mut self, name: &mut Ident) -> ControlFlow<BatchError> {
+            name.quote_style = name.quote_style.map(|_| '"');
+            ControlFlow::Continue(())
+        }
+    }
+    visit(statement, &mut Quotes)
+}
+
+/// Makes the column names of each `SELECT` unique, which DataFusion requires and PostgreSQL does not.
+pub(crate) fn rename_duplicate_columns(statement: &mut Statement) -> Result<()> {
+    struct Duplicates;
+    impl VisitorMut for Duplicates {
+        type Break = BatchError;
+
+        fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<BatchError> {
+            let mut names = HashSet::new();
+            for (index, item) in select.projection.iter_mut().enumerate() {
+                let Some(name) = item_name(item).map(str::to_owned) else { continue };
+                if !names.insert(name.clone())
+                    && let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item
+                {
+                    let alias = quoted(&format!("{name}{DUPLICATE_SEPARATOR}{index}"));
+                    *item = SelectItem::ExprWithAlias { expr: take(expr), alias };
+                }
+            }
+            ControlFlow::Continue(())
+        }
+    }
+    visit(statement, &mut Duplicates)
+}
+
+/// Returns the name that a column had before [`rename_duplicate_columns`].
+pub(crate) fn original_name(name: &str) -> &str {
+    name.split_once(DUPLICATE_SEPARATOR).map_or(name, |(original, _)| original)
+}
+
+/// Takes an expression and leaves `NULL` in its place.
+pub(crate) fn take(expr: &mut Expr) -> Expr {
+    std::mem::replace(expr, Expr::value(Value::Null))
+}
+
+/// Normalizes identifiers and access to fields.
+struct Normalizer;
+
+impl VisitorMut for Normalizer {
+    type Break = BatchError;
+
+    fn pre_visit_ident(&mut self, name: &mut Ident) -> ControlFlow<BatchError> {
+        match name.quote_style {
+            Some(MARKER_QUOTE) => {}
+            None => name.value = batch_name(&name.value.to_uppercase()),
+            Some(_) => {
+                let normalized = batch_name(&name.value);
+                name.quote_style = Some(if normalized == name.value { '"' } else { FOLDED_QUOTE });
+                name.value = normalized;
+            }
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Moves the leading names of `t.s[1].f` into its root, and turns later names into subscripts, because DataFusion
+    /// does not accept a dot after a subscript or parenthesis.
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<BatchError> {
+        let Expr::CompoundFieldAccess { root, access_chain } = expr else { return ControlFlow::Continue(()) };
+        for access in std::mem::take(access_chain) {
+            let AccessExpr::Dot(Expr::Identifier(name)) = access else {
+                access_chain.push(access);
+                continue;
+            };
+            match &mut **root {
+                Expr::Identifier(first) if access_chain.is_empty() => {
+                    **root = Expr::CompoundIdentifier(vec![first.clone(), name]);
+                }
+                Expr::CompoundIdentifier(parts) if access_chain.is_empty() => parts.push(name),
+                _ => {
+                    let index = Expr::value(Value::DoubleQuotedString(name.value));
+                    access_chain.push(AccessExpr::Subscript(Subscript::Index { index }));
+                }
+            }
+        }
+        ControlFlow::Continue(())
+    }
+}

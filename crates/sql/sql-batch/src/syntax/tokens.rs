@@ -1,0 +1,221 @@
+//! Tokenizes a statement, and replaces Thalweg's own syntax with tokens that PostgreSQL's grammar accepts.
+//!
+//! | written | parsed as |
+//! |---|---|
+//! | `s->f` | `s["f"]` |
+//! | `TABLE t` | `SELECT * FROM t` |
+//! | `f(a := 1)` | `f(a => 1)` |
+//! | `FROM s WINDOW TUMBLING (..)` | `FROM s, [tumbling](size_ms)` |
+//! | `JOIN s WITHIN .. ON c` | `JOIN s ON [within](before_ms, after_ms) OR c` |
+//!
+//! A name in square brackets is a marker. No statement text produces one, and `resolve` removes all of them.
+
+use crate::columns::batch_name;
+use crate::error::{BatchError, Result};
+use datafusion::sql::sqlparser::dialect::{Dialect, PostgreSqlDialect};
+use datafusion::sql::sqlparser::parser::{Parser, ParserError};
+use datafusion::sql::sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer};
+use std::any::TypeId;
+
+/// The quote style of a marker.
+pub(crate) const MARKER_QUOTE: char = '[';
+
+/// Maximum number of tokens in a statement. The parser builds a chain of operators without recursion, but the chain is
+/// dropped recursively, so this limit and the stack size of the engine's threads depend on each other.
+const MAX_TOKENS: usize = 250_000;
+
+/// Maximum number of consecutive subscripts and nested array types in a statement.
+const MAX_DIMENSIONS: usize = 500;
+
+/// PostgreSQL's lexical rules, with backticks as additional identifier quotes.
+#[derive(Debug)]
+struct Lexicon;
+
+impl Dialect for Lexicon {
+    fn dialect(&self) -> TypeId {
+        TypeId::of::<PostgreSqlDialect>()
+    }
+
+    fn is_identifier_start(&self, ch: char) -> bool {
+        PostgreSqlDialect {}.is_identifier_start(ch)
+    }
+
+    fn is_identifier_part(&self, ch: char) -> bool {
+        PostgreSqlDialect {}.is_identifier_part(ch)
+    }
+
+    fn is_delimited_identifier_start(&self, ch: char) -> bool {
+        matches!(ch, '"' | '`')
+    }
+
+    /// Excludes signs, so that `a>=-1` is a comparison with a negative number.
+    fn is_custom_operator_part(&self, ch: char) -> bool {
+        !matches!(ch, '`' | '-' | '+') && PostgreSqlDialect {}.is_custom_operator_part(ch)
+    }
+
+    fn supports_unicode_string_literal(&self) -> bool {
+        true
+    }
+
+    fn supports_nested_comments(&self) -> bool {
+        true
+    }
+
+    fn supports_string_escape_constant(&self) -> bool {
+        true
+    }
+
+    fn supports_numeric_literal_underscores(&self) -> bool {
+        true
+    }
+
+    fn supports_geometric_types(&self) -> bool {
+        true
+    }
+}
+
+/// Returns the tokens of `text`, without whitespace and comments, and with a final `EOF` that has a position.
+pub(super) fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>> {
+    let mut tokens = Tokenizer::new(&Lexicon, text).tokenize_with_location().map_err(ParserError::from)?;
+    tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
+    if tokens.len() > MAX_TOKENS {
+        return Err(BatchError::too_complex("tokens", MAX_TOKENS));
+    }
+    let end = tokens.last().map_or(Location::new(1, 1), |token| token.span.end);
+    tokens.push(TokenWithSpan::new(Token::EOF, Span::new(end, end)));
+    let mut input = Parser::new(&PostgreSqlDialect {}).with_tokens_with_locations(tokens);
+    let mut output: Vec<TokenWithSpan> = Vec::new();
+    loop {
+        let TokenWithSpan { token, span } = input.next_token();
+        let is_end = token == Token::EOF;
+        let replacement = replace(token, output.last().map(|previous| &previous.token), &mut input)?;
+        output.extend(replacement.into_iter().map(|token| TokenWithSpan::new(token, span)));
+        if is_end {
+            break;
+        }
+    }
+    let is_dimension = |pair: &&[TokenWithSpan]| match (&pair[0].token, &pair[1].token) {
+        (Token::RBracket, Token::LBracket | Token::Period) => true,
+        (first, Token::Lt) => is_word(first, &["ARRAY", "STRUCT", "MAP"]),
+        _ => false,
+    };
+    if output.windows(2).filter(is_dimension).count() > MAX_DIMENSIONS {
+        return Err(BatchError::too_complex("nested subscripts and types", MAX_DIMENSIONS));
+    }
+    Ok(output)
+}
+
+/// Returns the tokens that replace `token` and whatever this function consumes from `input`.
+fn replace(token: Token, previous: Option<&Token>, input: &mut Parser<'_>) -> Result<Vec<Token>> {
+    const WINDOW_KINDS: [&str; 3] = ["TUMBLING", "HOPPING", "SESSION"];
+    const BEFORE_QUERY: [&str; 7] = ["UNION", "INTERSECT", "EXCEPT", "ALL", "EXPLAIN", "ANALYZE", "VERBOSE"];
+    let [next, second, third] = input.peek_tokens();
+    if token == Token::Assignment {
+        return Ok(vec![Token::RArrow]);
+    }
+    if let (Token::Arrow, Token::Word(field)) = (&token, &next) {
+        input.advance_token();
+        let stored = if field.quote_style.is_some() { field.value.clone() } else { field.value.to_uppercase() };
+        return Ok(vec![Token::LBracket, Token::DoubleQuotedString(batch_name(&stored)), Token::RBracket]);
+    }
+    let starts_query =
+        previous.is_none_or(|token| matches!(token, Token::LParen | Token::RParen) || is_word(token, &BEFORE_QUERY));
+    if starts_query && is_word(&token, &["TABLE"]) && matches!(next, Token::Word(_)) {
+        return Ok(vec![Token::make_keyword("SELECT"), Token::Mul, Token::make_keyword("FROM")]);
+    }
+    if is_word(&token, &["WINDOW"]) {
+        let is_named = matches!(next, Token::Word(_)) && is_word(&second, &WINDOW_KINDS) && third == Token::LParen;
+        if is_named {
+            input.advance_token();
+        }
+        if is_named || (is_word(&next, &WINDOW_KINDS) && second == Token::LParen) {
+            return window(input);
+        }
+    }
+    if is_word(&token, &["WITHIN"]) && matches!((&next, &second), (Token::Number(..), _) | (Token::LParen, Token::Number(..))) {
+        return within(input);
+    }
+    Ok(vec![token])
+}
+
+/// Parses a `WINDOW` clause from its kind on. Grace period and retention have no effect, because a bounded query
+/// treats no record as late.
+fn window(input: &mut Parser<'_>) -> Result<Vec<Token>> {
+    let kind = input.next_token().token.to_string().to_lowercase();
+    input.expect_token(&Token::LParen)?;
+    if kind != "session" {
+        expect_words(input, &["SIZE"])?;
+    }
+    let mut arguments = vec![duration_ms(input)?];
+    if kind == "hopping" {
+        input.expect_token(&Token::Comma)?;
+        expect_words(input, &["ADVANCE", "BY"])?;
+        arguments.push(duration_ms(input)?);
+    }
+    while input.consume_token(&Token::Comma) {
+        let is_retention = is_word(&input.peek_token().token, &["RETENTION"]);
+        let words: &[&str] = if is_retention { &["RETENTION"] } else { &["GRACE", "PERIOD"] };
+        expect_words(input, words)?;
+        duration_ms(input)?;
+    }
+    input.expect_token(&Token::RParen)?;
+    Ok([vec![Token::Comma], marker(&kind, &arguments)].concat())
+}
+
+/// Parses the rest of a `WITHIN` clause and the `ON` that follows it.
+fn within(input: &mut Parser<'_>) -> Result<Vec<Token>> {
+    let bounds = if input.consume_token(&Token::LParen) {
+        let before = duration_ms(input)?;
+        input.expect_token(&Token::Comma)?;
+        let after = duration_ms(input)?;
+        input.expect_token(&Token::RParen)?;
+        [before, after]
+    } else {
+        [duration_ms(input)?; 2]
+    };
+    if is_word(&input.peek_token().token, &["GRACE"]) {
+        expect_words(input, &["GRACE", "PERIOD"])?;
+        duration_ms(input)?;
+    }
+    expect_words(input, &["ON"])?;
+    Ok([vec![Token::make_keyword("ON")], marker("within", &bounds), vec![Token::make_keyword("OR")]].concat())
+}
+
+fn marker(name: &str, arguments: &[i64]) -> Vec<Token> {
+    let mut tokens = vec![Token::make_word(name, Some(MARKER_QUOTE))];
+    for (index, argument) in arguments.iter().enumerate() {
+        tokens.push(if index == 0 { Token::LParen } else { Token::Comma });
+        tokens.push(Token::Number(argument.to_string(), false));
+    }
+    tokens.push(Token::RParen);
+    tokens
+}
+
+fn duration_ms(input: &mut Parser<'_>) -> std::result::Result<i64, ParserError> {
+    /// Leaves room to add a duration to a timestamp.
+    const MAX_DURATION_MS: i64 = i64::MAX / 4;
+    let (count, unit) = (input.next_token(), input.next_token());
+    let millis = match (&count.token, &unit.token) {
+        (Token::Number(count, _), Token::Word(unit)) => sql_planner::duration_ms(count, &unit.value),
+        _ => None,
+    };
+    match millis {
+        Some(millis) if millis <= MAX_DURATION_MS => Ok(millis),
+        _ => input.expected("a duration such as 5 MINUTES", count),
+    }
+}
+
+fn expect_words(input: &mut Parser<'_>, words: &[&str]) -> std::result::Result<(), ParserError> {
+    for word in words {
+        let found = input.next_token();
+        if !is_word(&found.token, &[*word]) {
+            return input.expected(word, found);
+        }
+    }
+    Ok(())
+}
+
+fn is_word(token: &Token, any_of: &[&str]) -> bool {
+    let Token::Word(word) = token else { return false };
+    word.quote_style.is_none() && any_of.iter().any(|expected| word.value.eq_ignore_ascii_case(expected))
+}
