@@ -48,7 +48,10 @@ pub struct FileEncoder {
 enum Writer {
     Parquet(Box<ArrowWriter<Vec<u8>>>),
     /// `pending` holds the header until it has been returned.
-    Csv { delimiter: u8, pending: Vec<u8> },
+    Csv {
+        delimiter: u8,
+        pending: Vec<u8>,
+    },
     Json,
 }
 
@@ -93,7 +96,7 @@ impl FileEncoder {
         Ok(FileEncoder { schema, writer })
     }
 
-    /// Encodes a batch, and returns the next bytes of the file. Parquet returns bytes only when a row group is complete.
+    /// Encodes a batch, and returns the next bytes of the file. Parquet buffers a whole row group.
     ///
     /// # Errors
     ///

@@ -85,7 +85,7 @@ impl BatchEngine {
             let planner = planner.get_or_init(|| Planner::new(&options)).as_ref().map_err(BatchError::clone)?;
             planner.plan(&text, &context, &handle)
         });
-        let waiting = threads.handle.spawn(until(deadline, async { planning.await? }));
+        let waiting = threads.handle.spawn(until(deadline, async move { planning.await? }));
         Ok(BoundedQuery::new(waiting.await??, threads, deadline))
     }
 }
@@ -138,7 +138,10 @@ impl Planner {
         // Each partition of each operator needs room for several batches, even while it spills.
         let partitions = (memory_limit_bytes / MIN_PARTITION_BYTES).clamp(1, self.threads);
         let partition_bytes = memory_limit_bytes / partitions;
-        let config = self.template.config().clone()
+        let config = self
+            .template
+            .config()
+            .clone()
             .with_target_partitions(partitions)
             .with_batch_size((partition_bytes >> 14).clamp(128, 8192))
             .with_sort_spill_reservation_bytes((partition_bytes / 16).min(10 << 20))

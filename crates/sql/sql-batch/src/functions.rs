@@ -15,28 +15,24 @@ use operators::Operators;
 use sql_planner::ScalarFunction;
 use std::sync::Arc;
 
-/// DataFusion's functions that build an array of any requested size, outside the memory pool. The table function
-/// `generate_series` is not affected.
-const REMOVED: [&str; 4] = ["array_repeat", "array_resize", "range", "generate_series"];
+/// A function that returns an array in continuous queries, but rows in PostgreSQL. It is available only in `FROM`.
+const OMITTED: &str = "generate_series";
 
-/// Names that PostgreSQL lacks, and that mean something else in DataFusion than in continuous queries.
-const OVERRIDDEN: [&str; 2] = ["from_unixtime", "instr"];
+/// A name that PostgreSQL lacks, and that has more overloads in continuous queries than in DataFusion.
+const OVERRIDDEN: &str = "instr";
 
 /// Maximum size in bytes of the results of one function for one batch of rows.
 const MAX_RESULT_BYTES: usize = 256 << 20;
 
-/// Builds the session with the functions of this module.
+/// Builds the session, and adds the functions whose names are still free.
 pub(crate) fn register(mut builder: SessionStateBuilder) -> Result<SessionState> {
     builder.expr_planners().get_or_insert_default().insert(0, Arc::new(Operators));
     let mut state = builder.build();
     for function in ScalarFunction::all() {
         let name = function.name().to_lowercase();
-        if OVERRIDDEN.contains(&name.as_str()) || !state.scalar_functions().contains_key(&name) {
+        if name == OVERRIDDEN || (name != OMITTED && !state.scalar_functions().contains_key(&name)) {
             state.register_udf(Arc::new(ScalarUDF::new_from_impl(Adapter::new(name, function))))?;
         }
-    }
-    for name in REMOVED {
-        state.deregister_udf(name)?;
     }
     for (name, _) in ESTIMATORS {
         let inner = state.udf(name)?;

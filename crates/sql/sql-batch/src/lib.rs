@@ -30,4 +30,4 @@ pub use encoder::{FileEncoder, FileFormat};
 pub use engine::{BatchEngine, EngineOptions, StatementContext};
 pub use error::BatchError;
 pub use query::{BoundedQuery, ResultColumn, RunningQuery};
-pub use scan::{KafkaTopicReader, MemoryTopicReader, ScanWarnings, TopicReader};
+pub use scan::{FetchedBatches, KafkaTopicReader, MemoryTopicReader, PartitionRange, ScanWarnings, TopicReader};

@@ -1,8 +1,8 @@
 //! Resolves the names in `FROM`, and rewrites everything that depends on the columns of a relation.
 //!
 //! DataFusion has no hidden columns, and it does not merge the columns of `USING` as PostgreSQL does. This pass
-//! therefore replaces `*` with a list of columns, and `USING` and `NATURAL` with `ON`. Inner queries are resolved first,
-//! so the columns of a subquery are known when the query around it is resolved.
+//! therefore replaces `*` with a list of columns, and `USING` and `NATURAL` with `ON`. Inner queries are resolved
+//! first, so the columns of a subquery are known when the query around it is resolved.
 
 mod calls;
 mod scope;
@@ -72,7 +72,12 @@ impl Names {
 }
 
 /// Rewrites a parsed statement to standard SQL. `user` is the value of `current_user`.
-pub(crate) fn resolve(statement: &mut Statement, sources: &[Arc<Source>], open_table: OpenTable<'_>, user: &str) -> Result<Names> {
+pub(crate) fn resolve(
+    statement: &mut Statement,
+    sources: &[Arc<Source>],
+    open_table: OpenTable<'_>,
+    user: &str,
+) -> Result<Names> {
     let names = Names::default();
     let mut resolver = Resolver { sources, open_table, user, names, ctes: Vec::new(), open: Vec::new(), relations: 0 };
     syntax::visit(statement, &mut resolver)?;
@@ -196,9 +201,18 @@ impl Resolver<'_> {
         if let Some(relation) = self.resolve_latest(factor)? {
             return Ok(Scope::of(relation));
         }
+        let has_one_column = match &*factor {
+            TableFactor::Table { name, .. } | TableFactor::Function { name, .. } => {
+                last_part(name)?.value == "generate_series"
+            }
+            TableFactor::UNNEST { array_exprs, .. } => array_exprs.len() == 1,
+            _ => false,
+        };
         let (default_name, alias, columns) = match factor {
             TableFactor::NestedJoin { table_with_joins, .. } => return self.resolve_joins(table_with_joins),
-            TableFactor::Table { name, alias, args: None, .. } => return self.resolve_table(name, alias).map(Scope::of),
+            TableFactor::Table { name, alias, args: None, .. } => {
+                return self.resolve_table(name, alias).map(Scope::of);
+            }
             TableFactor::Table { name, alias, .. } | TableFactor::Function { name, alias, .. } => {
                 (last_part(name)?.value.clone(), alias, None)
             }
@@ -209,13 +223,17 @@ impl Resolver<'_> {
             _ => return Err(BatchError::unsupported("this kind of FROM item")),
         };
         let alias = alias.get_or_insert_with(|| template::alias(&default_name));
+        if has_one_column && alias.columns.is_empty() {
+            // PostgreSQL names the only column of a table function after the function's alias.
+            alias.columns.push(TableAliasColumnDef { name: alias.name.clone(), data_type: None });
+        }
         let columns = self.apply_alias(alias, columns);
         Ok(Scope::of(Relation { name: alias.name.value.clone(), columns, has_pseudocolumns: false }))
     }
 
     fn resolve_table(&mut self, name: &ObjectName, alias: &mut Option<TableAlias>) -> Result<Relation> {
         let cte = simple_name(name).and_then(|name| self.ctes.iter().rfind(|cte| cte.name == name.value));
-        let (mut columns, has_pseudocolumns) = match cte.map(|cte| (cte.columns.clone(), cte.relations)) {
+        let (columns, has_pseudocolumns) = match cte.map(|cte| (cte.columns.clone(), cte.relations)) {
             Some((columns, relations)) => {
                 self.count_relations(relations)?;
                 (columns, false)
@@ -228,7 +246,7 @@ impl Resolver<'_> {
         if has_pseudocolumns && !alias.columns.is_empty() {
             return Err(BatchError::unsupported("a list of column aliases for a stream or table"));
         }
-        columns = self.apply_alias(alias, columns);
+        let columns = self.apply_alias(alias, columns);
         Ok(Relation { name: alias.name.value.clone(), columns, has_pseudocolumns })
     }
 
@@ -267,7 +285,8 @@ impl Resolver<'_> {
         let open = || Table { source: Arc::clone(source), provider: open_table(Arc::clone(source)) };
         let known = self.names.tables.entry(table.value.clone()).or_insert_with(open).clone();
         if known.source.name != source.name {
-            let feature = format!("reading both {} and {}, whose names differ only in case,", known.source.name, source.name);
+            let feature =
+                format!("reading both {} and {}, whose names differ only in case,", known.source.name, source.name);
             return Err(BatchError::unsupported(&feature));
         }
         for (column, ..) in source.fields() {

@@ -20,7 +20,10 @@ const NAME: &str = "CheckpointExec";
 const ALWAYS_ACCEPTED_BATCH_BYTES: usize = 256 << 20;
 
 /// Adds a checkpoint above every operator of a finished plan.
-pub(crate) fn add_checkpoints(plan: Arc<dyn ExecutionPlan>, memory_limit_bytes: usize) -> Result<Arc<dyn ExecutionPlan>> {
+pub(crate) fn add_checkpoints(
+    plan: Arc<dyn ExecutionPlan>,
+    memory_limit_bytes: usize,
+) -> Result<Arc<dyn ExecutionPlan>> {
     let max_batch_bytes = memory_limit_bytes.saturating_mul(2).max(ALWAYS_ACCEPTED_BATCH_BYTES);
     let transformed = plan.transform_up(|input| {
         let checkpoint: Arc<dyn ExecutionPlan> = Arc::new(CheckpointExec { input, max_batch_bytes });
@@ -37,7 +40,7 @@ pub(crate) fn is_checkpoint_line(line: &str) -> bool {
 #[derive(Debug)]
 struct CheckpointExec {
     input: Arc<dyn ExecutionPlan>,
-    /// The memory pool does not count batches in flight, so this limit stops values that grow from operator to operator.
+    /// The memory pool does not count batches in flight, so this limit stops values that keep growing.
     max_batch_bytes: usize,
 }
 
@@ -82,7 +85,8 @@ impl ExecutionPlan for CheckpointExec {
             tokio::task::yield_now().await;
             match batch {
                 Ok(batch) if batch.columns().iter().any(|column| column.get_array_memory_size() > limit) => {
-                    let message = format!("a batch of values exceeded the limit of {limit} bytes; select smaller values");
+                    let message =
+                        format!("a batch of values exceeded the limit of {limit} bytes; select smaller values");
                     Err(DataFusionError::ResourcesExhausted(message))
                 }
                 other => other,

@@ -21,7 +21,7 @@ impl SpillDirectory {
         fs::create_dir_all(parent)?;
         for entry in fs::read_dir(parent)? {
             let entry = entry?;
-            let is_candidate = entry.file_name().to_string_lossy().starts_with(PREFIX)
+            let is_candidate = is_spill_directory(&entry.file_name().to_string_lossy())
                 && entry.file_type().is_ok_and(|kind| kind.is_dir());
             // Another user's directory cannot be opened, and a running engine's directory cannot be locked.
             if is_candidate && File::open(entry.path()).is_ok_and(|directory| directory.try_lock().is_ok()) {
@@ -43,6 +43,10 @@ impl Drop for SpillDirectory {
     fn drop(&mut self) {
         remove(&self.path);
     }
+}
+
+fn is_spill_directory(name: &str) -> bool {
+    name.strip_prefix(PREFIX).is_some_and(|id| id.len() == 16 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
 fn remove(path: &Path) {

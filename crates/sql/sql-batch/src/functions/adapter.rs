@@ -21,8 +21,9 @@ impl Adapter {
 
     fn resolve(&self, arguments: &[DataType]) -> Result<ScalarCall> {
         let types: Vec<Type> = arguments.iter().map(argument_type).collect();
-        // Many integer expressions are BIGINT here and INT in a continuous query. The cast fails if a value is too large.
-        let narrowed: Vec<Type> = types.iter().map(|ty| if *ty == Type::BigInt { Type::Int } else { ty.clone() }).collect();
+        // Many integer expressions are BIGINT here and INT in a continuous query. The cast checks for overflow.
+        let narrowed: Vec<Type> =
+            types.iter().map(|ty| if *ty == Type::BigInt { Type::Int } else { ty.clone() }).collect();
         let call = self.function.resolve(&types).or_else(|error| self.function.resolve(&narrowed).map_err(|_| error));
         call.map_err(DataFusionError::Plan)
     }

@@ -3,19 +3,18 @@
 use super::{MAX_RESULT_BYTES, result_too_large};
 use datafusion::arrow::array::{Array, ArrayRef, AsArray};
 use datafusion::arrow::compute::cast;
-use datafusion::arrow::datatypes::{DataType, FieldRef, Int64Type};
+use datafusion::arrow::datatypes::{DataType, FieldRef};
 use datafusion::error::Result;
-use datafusion::logical_expr::{ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature};
+use datafusion::logical_expr::{
+    ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
+};
 use std::sync::Arc;
 
 /// Estimates the size in bytes of the result for one row.
 type Estimator = fn(&Row<'_>) -> usize;
 
 /// The functions whose result can be much larger than their arguments.
-pub(super) const ESTIMATORS: [(&str, Estimator); 6] = [
-    ("repeat", |row| row.text(0).len().saturating_mul(row.count(1))),
-    ("lpad", |row| row.count(1)),
-    ("rpad", |row| row.count(1)),
+pub(super) const ESTIMATORS: [(&str, Estimator); 3] = [
     ("replace", |row| {
         let (text, from, to) = (row.text(0), row.text(1), row.text(2));
         if to.len() > from.len() { text.matches(from).count().saturating_mul(to.len()) } else { 0 }
@@ -26,10 +25,10 @@ pub(super) const ESTIMATORS: [(&str, Estimator); 6] = [
         let factor = if can_multiply { row.text(2).len() } else { 1 };
         row.text(0).len().saturating_mul(factor).saturating_add(row.text(2).len())
     }),
-    ("array_to_string", |row| row.count(0).saturating_mul(row.text(1).len() + row.text(2).len())),
+    ("array_to_string", |row| row.array_length(0).saturating_mul(row.text(1).len() + row.text(2).len())),
 ];
 
-/// One row of arguments. Strings are `Utf8View`, integers are `Int64`, and a constant is an array of one value.
+/// One row of arguments. Strings are `Utf8View`, and a constant is an array of one value.
 pub(super) struct Row<'a> {
     columns: &'a [ArrayRef],
     index: usize,
@@ -46,14 +45,9 @@ impl Row<'_> {
         self.value(argument).and_then(|(column, index)| Some(column.as_string_view_opt()?.value(index))).unwrap_or("")
     }
 
-    /// Returns a non-negative integer, or the length of an array.
-    fn count(&self, argument: usize) -> usize {
-        let Some((column, index)) = self.value(argument) else { return 0 };
-        let count = match column.as_list_opt::<i32>() {
-            Some(lists) => i64::from(lists.value_length(index)),
-            None => column.as_primitive_opt::<Int64Type>().map_or(0, |counts| counts.value(index)),
-        };
-        usize::try_from(count).unwrap_or(0)
+    fn array_length(&self, argument: usize) -> usize {
+        let length = |(column, index): (&ArrayRef, usize)| Some(column.as_list_opt::<i32>()?.value(index).len());
+        self.value(argument).and_then(length).unwrap_or(0)
     }
 }
 
@@ -90,13 +84,13 @@ impl ScalarUDFImpl for Limited {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let (_, estimate) = ESTIMATORS.into_iter().find(|(name, _)| *name == self.name).expect("the name should be listed");
+        let (_, estimate) =
+            ESTIMATORS.into_iter().find(|(name, _)| *name == self.name).expect("the name should be listed");
         let mut columns = Vec::new();
         for argument in &args.args {
             let column = argument.to_array(1)?;
             columns.push(match column.data_type() {
                 DataType::Utf8 | DataType::LargeUtf8 | DataType::Dictionary(..) => cast(&column, &DataType::Utf8View)?,
-                ty if ty.is_integer() => cast(&column, &DataType::Int64)?,
                 _ => Arc::clone(&column),
             });
         }

@@ -32,8 +32,8 @@ impl ExprPlanner for Operators {
             BinaryOperator::GtEq => Operator::GtEq,
             _ => return Ok(PlannerResult::Original(expr)),
         };
-        let planned = compare_time(left, operator, right, schema)
-            .or_else(|| compare_time(right, operator.swap()?, left, schema));
+        let planned =
+            compare_time(left, operator, right, schema).or_else(|| compare_time(right, operator.swap()?, left, schema));
         Ok(match planned {
             Some(planned) => PlannerResult::Planned(planned),
             None => PlannerResult::Original(expr),
@@ -55,6 +55,7 @@ fn compare_time(millis: &Expr, operator: Operator, time: &Expr, schema: &DFSchem
     }
     if let Expr::Literal(value, _) = time
         && let Some(Some(text)) = value.try_as_str()
+        && text.trim().parse::<i64>().is_err()
     {
         return Some(binary_expr(millis.clone(), operator, lit(sql_planner::parse_timestamp_ms(text)?)));
     }

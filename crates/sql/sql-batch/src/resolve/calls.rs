@@ -119,7 +119,11 @@ impl Rewriter<'_> {
             _ => return Ok(None),
         };
         let is_plain = list.duplicate_treatment.is_none() && list.clauses.is_empty() && function.filter.is_none();
-        if !is_plain || function.over.is_some() || function.null_treatment.is_some() || !function.within_group.is_empty() {
+        if !is_plain
+            || function.over.is_some()
+            || function.null_treatment.is_some()
+            || !function.within_group.is_empty()
+        {
             return Err(BatchError::unsupported(&format!("{name} with DISTINCT, ORDER BY, FILTER or OVER")));
         }
         arguments.extend(position.iter().flatten());

@@ -105,7 +105,11 @@ impl Scope {
     }
 
     /// Adds the right side of a join, and replaces `USING` and `NATURAL` with `ON`. Returns the `ON` condition.
-    pub(super) fn join<'a>(&mut self, mut right: Scope, operator: &'a mut JoinOperator) -> Result<Option<&'a mut Expr>> {
+    pub(super) fn join<'a>(
+        &mut self,
+        mut right: Scope,
+        operator: &'a mut JoinOperator,
+    ) -> Result<Option<&'a mut Expr>> {
         let (constraint, merge) = match operator {
             JoinOperator::Join(constraint)
             | JoinOperator::Inner(constraint)
@@ -203,7 +207,10 @@ impl Scope {
                 SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), _) => {
                     let table = &super::last_part(name)?.value;
                     let Some(relation) = self.relations.iter().find(|relation| relation.name == *table) else {
-                        return Err(BatchError::new("42P01", format!("{table} in {table}.* is not in the FROM clause")));
+                        return Err(BatchError::new(
+                            "42P01",
+                            format!("{table} in {table}.* is not in the FROM clause"),
+                        ));
                     };
                     expanded.extend(relation.outputs().into_iter().map(Output::into_item));
                 }

@@ -15,8 +15,13 @@ use sql_planner::Source;
 #[derive(Clone, Copy)]
 pub(super) enum Window {
     /// Tumbling windows, which advance by their size, or hopping windows.
-    Time { size_ms: i64, advance_ms: i64 },
-    Session { gap_ms: i64 },
+    Time {
+        size_ms: i64,
+        advance_ms: i64,
+    },
+    Session {
+        gap_ms: i64,
+    },
 }
 
 /// Returns the name and arguments of a marker that the tokenizer has inserted.
@@ -28,7 +33,8 @@ fn marker<'a>(name: &'a ObjectName, arguments: &[FunctionArg]) -> Option<(&'a st
 
 /// Removes the `WINDOW` clause from the end of `FROM`.
 pub(super) fn take_window(from: &mut Vec<TableWithJoins>) -> Result<Option<Window>> {
-    let Some(TableWithJoins { relation: TableFactor::Table { name, args: Some(args), alias, .. }, joins }) = from.last()
+    let Some(TableWithJoins { relation: TableFactor::Table { name, args: Some(args), alias, .. }, joins }) =
+        from.last()
     else {
         return Ok(None);
     };
@@ -162,7 +168,10 @@ fn take_within(condition: &mut Expr) -> Option<(i64, i64)> {
 fn row_time(relation: &Relation, clause: &str) -> Result<Expr> {
     relation.column("rowtime").ok_or_else(|| {
         let name = &relation.name;
-        BatchError::new("42703", format!("{clause} needs the ROWTIME of {name}; select it there, and name every column"))
+        BatchError::new(
+            "42703",
+            format!("{clause} needs the ROWTIME of {name}; select it there, and name every column"),
+        )
     })
 }
 

@@ -1,11 +1,11 @@
 //! Rejects statements that are too deep, that write, or that have a clause which DataFusion's planner would ignore.
 
-use super::{flow, function_name};
+use super::flow;
 use crate::error::{BatchError, Result};
 use datafusion::execution::SessionState;
 use datafusion::sql::sqlparser::ast::{
-    Expr, Function, FunctionArgumentClause, FunctionArguments, GroupByExpr, JoinConstraint, JoinOperator, Query, Select,
-    SelectItem, SetQuantifier, SetExpr, Statement, TableAlias, TableFactor, TableWithJoins, Visit, Visitor,
+    Expr, Function, FunctionArgumentClause, FunctionArguments, GroupByExpr, JoinConstraint, JoinOperator, Query,
+    Select, SelectItem, SetExpr, SetQuantifier, Statement, TableAlias, TableFactor, TableWithJoins, Visit, Visitor,
     WildcardAdditionalOptions, visit_expressions,
 };
 use std::ops::ControlFlow;
@@ -23,7 +23,7 @@ pub(super) fn check_query(query: &Query) -> Result<()> {
 /// Rejects clauses of aggregate and window calls on functions that would ignore them.
 pub(crate) fn check_call_modifiers(statement: &Statement, state: &SessionState) -> Result<()> {
     let check = |function: &Function| {
-        let name = function_name(function).unwrap_or_default();
+        let name = function.name.0.last().and_then(|part| part.as_ident()).map_or("", |name| name.value.as_str());
         let (is_distinct, clauses) = match &function.args {
             FunctionArguments::List(list) => (list.duplicate_treatment.is_some(), list.clauses.as_slice()),
             _ => (false, [].as_slice()),
@@ -35,7 +35,8 @@ pub(crate) fn check_call_modifiers(statement: &Statement, state: &SessionState) 
             || function.filter.is_some()
             || function.null_treatment.is_some()
             || function.over.is_some();
-        let is_scalar = state.scalar_functions().contains_key(name) || state.higher_order_functions().contains_key(name);
+        let is_scalar =
+            state.scalar_functions().contains_key(name) || state.higher_order_functions().contains_key(name);
         if has_modifier && (is_scalar || name == "unnest") {
             let message = format!("{name} is not an aggregate function; remove DISTINCT, ORDER BY, FILTER or OVER");
             return Err(BatchError::new("42809", message));

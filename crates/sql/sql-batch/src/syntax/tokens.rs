@@ -109,7 +109,7 @@ pub(super) fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>> {
 fn replace(token: Token, previous: Option<&Token>, input: &mut Parser<'_>) -> Result<Vec<Token>> {
     const WINDOW_KINDS: [&str; 3] = ["TUMBLING", "HOPPING", "SESSION"];
     const BEFORE_QUERY: [&str; 7] = ["UNION", "INTERSECT", "EXCEPT", "ALL", "EXPLAIN", "ANALYZE", "VERBOSE"];
-    let [next, second, third] = input.peek_tokens();
+    let [next, second, third] = input.peek_tokens::<3>();
     if token == Token::Assignment {
         return Ok(vec![Token::RArrow]);
     }
@@ -132,7 +132,9 @@ fn replace(token: Token, previous: Option<&Token>, input: &mut Parser<'_>) -> Re
             return window(input);
         }
     }
-    if is_word(&token, &["WITHIN"]) && matches!((&next, &second), (Token::Number(..), _) | (Token::LParen, Token::Number(..))) {
+    if is_word(&token, &["WITHIN"])
+        && matches!((&next, &second), (Token::Number(..), _) | (Token::LParen, Token::Number(..)))
+    {
         return within(input);
     }
     Ok(vec![token])
