@@ -34,6 +34,7 @@ mod murmur3;
 mod operators;
 mod output;
 mod partition_group;
+mod progress;
 mod record;
 mod restore;
 mod row_map;
@@ -59,11 +60,15 @@ pub use operators::suppress::Suppressed;
 pub use operators::windowed::{SessionWindowedKStream, TimeWindowedKStream, Windows};
 pub use output::{Output, OutputRecord};
 pub use partition_group::PartitionGroup;
+pub use progress::{
+    IDLE_TIMEOUT_MS, IdlePartitions, InputPartitionId, PartitionProgress, PartitionTime, ProgressTracker, TimeBounds,
+};
 pub use record::{Headers, Record};
 pub use row_map::Bytes;
 pub use row_map::RowMap;
 pub use runtime::context::PunctuationType;
 pub use runtime::context::{Punctuation, Schedule};
+pub use runtime::event_time::Precedence;
 pub use runtime::graph::{Invalid, StoreKind};
 pub use runtime::source::InputRecord;
 pub use skipped::{SkipCounters, SkipCounts, SkipReason, Skipped};

@@ -6,6 +6,7 @@ pub(crate) mod foreign_key_join;
 pub(crate) mod grouped;
 pub(crate) mod kstream;
 pub(crate) mod ktable;
+pub(crate) mod ordered_repartition;
 pub(crate) mod processor;
 pub(crate) mod raw_events;
 pub(crate) mod stream_join;

@@ -14,6 +14,7 @@ use crate::runtime::cache::{RecordCache, flush_cached_changes};
 use crate::runtime::context::{
     Punctuation, PunctuationType, RecordOrigin, STREAM_TIME, TaskContext, TypeErasedOperator,
 };
+use crate::runtime::event_time::{OperatorTime, is_future};
 use crate::runtime::graph::{NodeRole, PunctuatedNode};
 use crate::runtime::source::{InputRecord, SourceOperator};
 use crate::store::{StateStore, TransactionalStore};
@@ -21,6 +22,8 @@ use crate::window::TIMESTAMP_MAX;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::{Offset, PartitionId, Timestamp};
+
+mod event_time;
 
 /// The stores of a topology's global tables, which every task reads.
 pub struct GlobalStores {
@@ -78,6 +81,8 @@ pub struct Task {
     stores: Vec<Option<TransactionalStore>>,
     operator_clocks: Vec<i64>,
     committed_clocks: Vec<i64>,
+    operator_time: OperatorTime,
+    event_time: event_time::EventTimeState,
     output: Output,
     cache: Option<RecordCache>,
     dropped_records: u64,
@@ -114,6 +119,8 @@ impl Task {
             stores: topology.stores.iter().map(|_| None).collect(),
             committed_clocks: operator_clocks.clone(),
             operator_clocks,
+            operator_time: OperatorTime::Highest,
+            event_time: event_time::EventTimeState::default(),
             output: Output::default(),
             cache: None,
             dropped_records: 0,
@@ -163,18 +170,38 @@ impl Task {
                 format!("invalid timestamp {}: expected milliseconds since the Unix epoch", incoming.timestamp.0);
             return Err(TaskError::Record(DeserializationError(reason)));
         }
+        if self.buffer_if_ordered(topic, incoming) {
+            return Ok(());
+        }
+        self.run_operators(globals, topic, incoming, now)
+    }
+
+    fn run_operators(
+        &mut self,
+        globals: &GlobalStores,
+        topic: usize,
+        incoming: InputRecord<'_>,
+        now: Timestamp,
+    ) -> Result<(), TaskError> {
         let source_index = self.topology.source_index(topic);
         let mut source =
             self.sources[source_index].take().expect("a task only receives records from its source topics");
         let before = self.operator_clocks[STREAM_TIME];
-        self.operator_clocks[STREAM_TIME] = before.max(incoming.timestamp.0);
+        if self.operator_time == OperatorTime::Highest || !is_future(incoming.timestamp, now) {
+            self.operator_clocks[STREAM_TIME] = before.max(incoming.timestamp.0);
+        }
         let origin = RecordOrigin { topic: Some(topic), offset: incoming.offset };
-        let outcome = source.process(&mut self.processing_context(globals, origin, now), incoming);
+        let mut context = self.processing_context(globals, origin, now);
+        let outcome = source.process(&mut context, incoming);
+        let event_time = context.decoded_time.unwrap_or(incoming.timestamp);
         self.sources[source_index] = Some(source);
         if let Err(TaskError::Record(_)) = outcome {
             self.operator_clocks[STREAM_TIME] = before;
         }
         outcome?;
+        if let Some(clocks) = self.operator_time.clocks() {
+            self.observe_event_time(clocks, source_index, event_time, now);
+        }
         self.punctuate(globals, PunctuationType::StreamTime, Timestamp(self.operator_clocks[STREAM_TIME]), now)
     }
 
@@ -243,6 +270,8 @@ impl Task {
             wall_clock,
             origin,
             topics: &self.topology.topics,
+            operator_time: self.operator_time,
+            decoded_time: None,
         }
     }
 
@@ -306,6 +335,7 @@ impl Task {
         self.operator_clocks.clone_from(&self.committed_clocks);
         self.dropped_records = self.committed_dropped_records;
         self.output.clear();
+        self.event_time.abort();
         self.cache.iter_mut().for_each(RecordCache::clear);
         self.create_operators();
     }

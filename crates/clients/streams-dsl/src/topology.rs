@@ -2,6 +2,7 @@
 
 use crate::datum::DeserializationError;
 use crate::operators::builder::pattern_topic_name;
+use crate::runtime::event_time::{EventTimeClocks, ReorderBuffer};
 use crate::runtime::graph::{
     Invalid, NodeRole, OperatorGraph, ProcessorNode, PunctuatedNode, StoreKind, StoreSpec, TopologyTopic,
 };
@@ -12,6 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use types::Timestamp;
+
+mod event_time;
 
 /// An application's processing graph. Any number of tasks can be created from it, on any thread.
 #[derive(Clone)]
@@ -31,6 +34,11 @@ pub struct Topology {
     timestamp_extractors: BTreeMap<usize, TimestampExtractor>,
     pub(crate) clock_count: usize,
     copartition_groups: Vec<BTreeSet<String>>,
+    /// `None` unless the topology tracks event time.
+    pub(crate) event_time_clocks: Option<EventTimeClocks>,
+    /// The source topics that do not drive event time.
+    lookup_topics: Vec<String>,
+    pub(crate) reorder_buffers: Vec<ReorderBuffer>,
 }
 
 /// An independent part of a topology. It runs as one task for each partition of its input topics.
@@ -78,6 +86,7 @@ impl Topology {
         let mut graph = builder.graph.borrow_mut();
         let (nodes, schedules) = graph.write_nodes()?;
         check_stores(&graph)?;
+        let event_time_clocks = event_time::allocate_clocks(&mut graph)?;
         let decorate = |topic: &TopologyTopic| match topic.internal {
             true => format!("{application_id}-{}", topic.name).into(),
             false => topic.name.as_str().into(),
@@ -94,6 +103,9 @@ impl Topology {
             pattern_by_topic: BTreeMap::new(),
             clock_count: graph.clock_count,
             copartition_groups: graph.copartition_groups.clone(),
+            event_time_clocks,
+            lookup_topics: graph.lookup_topics.clone().unwrap_or_default(),
+            reorder_buffers: graph.reorder_buffers.clone(),
         }))
     }
 

@@ -50,12 +50,25 @@ pub enum Error {
     /// The state on disk cannot be read or written.
     #[error("{0}")]
     State(String),
+    /// The partition counts of the input topics do not match each other or the application's state.
+    #[error("{problem}; {remedy}")]
+    Partitioning {
+        /// The mismatch.
+        problem: String,
+        /// The fix for an application that uses this library directly.
+        remedy: &'static str,
+    },
     /// The cluster's topics do not match the topology, or the configuration is invalid.
     #[error("{0}")]
     Invalid(String),
 }
 
 impl Error {
+    /// Creates the error for state that is no longer partitioned like the application's input.
+    pub(crate) fn partitions_changed(problem: String) -> Error {
+        Error::Partitioning { problem, remedy: "reset the application or use a different application ID" }
+    }
+
     /// Returns whether skipping a single record may resolve this error.
     pub(crate) fn is_record_error(&self) -> bool {
         use ErrorCode::{InvalidRecord, InvalidTimestamp, MessageTooLarge, RecordListTooLarge};

@@ -121,6 +121,10 @@ pub struct StreamsOptions {
     pub serve_remote_queries: bool,
     /// `num.standby.replicas`: how many other processes keep a replica of each task's state for immediate failover.
     pub standby_replicas: usize,
+    /// Whether a record with a timestamp far in the future is processed instead of stopping the application. Internal
+    /// topics are then created without a limit in `message.timestamp.after.max.ms`. A record that exceeds the limit of
+    /// any other topic is written with the current time, and a warning is logged. Default: `false`.
+    pub accepts_future_timestamps: bool,
     /// Connection options.
     pub client: ClientOptions,
 }
@@ -152,6 +156,7 @@ impl Default for StreamsOptions {
             results_bytes_max: None,
             serve_remote_queries: false,
             standby_replicas: 0,
+            accepts_future_timestamps: false,
             client: ClientOptions::default(),
         }
     }

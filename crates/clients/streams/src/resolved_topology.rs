@@ -42,7 +42,7 @@ pub(crate) struct ResolvedTopology {
 }
 
 impl ResolvedTopology {
-    /// Resolves the topology. `count` returns the partition count of a user topic, or `None` if it does not exist.
+    /// Resolves the topology. `count` returns the partition count of a topic, or `None` if it does not exist.
     pub(crate) fn new(topology: &Topology, count: impl Fn(&str) -> Option<i32>) -> Result<ResolvedTopology, Error> {
         let subtopologies = topology.subtopologies();
         let counts = PartitionCounts::for_source_topics(topology, &subtopologies, count)?;
@@ -100,9 +100,9 @@ impl ResolvedTopology {
         };
         let Some(task) = tasks.iter().find(is_new) else { return Ok(()) };
         let topics = self.subtopologies[task.subtopology].sources.iter().map(|&topic| &*topology.topics()[topic]);
-        Err(Error::Invalid(format!(
+        Err(Error::partitions_changed(format!(
             "a topic has more partitions than when the application first started, which changes the partitioning of \
-             its state; reset the application or use a different application ID (input topics: {})",
+             its state (input topics: {})",
             topics.collect::<Vec<_>>().join(", ")
         )))
     }
@@ -132,7 +132,9 @@ impl PartitionCounts {
         let (mut missing, mut unknown) = (Vec::new(), BTreeSet::new());
         for &topic in subtopologies.iter().flat_map(|subtopology| &subtopology.sources) {
             let name = &topology.topics()[topic];
-            if topology.is_internal(topic) {
+            // With watermarks, any number of tasks can feed a repartition topic. An existing one therefore keeps its
+            // partitions, and the state behind it stays valid when partitions are added to a source topic.
+            if topology.is_internal(topic) && !(topology.tracks_event_time() && count(name).is_some()) {
                 unknown.insert(topic);
             } else if let Some(count) = count(name) {
                 counts.0.insert(topic, count);
@@ -197,10 +199,8 @@ impl PartitionCounts {
         if numbers.len() > 1 {
             let each = |topic: &usize| format!("{} has {}", topology.topics()[*topic], self.0[topic]);
             let each: Vec<String> = external.iter().map(each).collect();
-            return Err(Error::Invalid(format!(
-                "joined topics must have the same number of partitions, but {}; call `repartition()` before the join",
-                each.join(", ")
-            )));
+            let problem = format!("joined topics must have the same number of partitions, but {}", each.join(", "));
+            return Err(Error::Partitioning { problem, remedy: "call `repartition()` before the join" });
         }
         let number = numbers.first().copied().or_else(|| ours.iter().map(|topic| self.0[topic]).max());
         if let Some(number) = number {

@@ -8,6 +8,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::{ErrorCode, Uuid};
 
+/// The topic config that limits how far a record's timestamp may be ahead of the broker's clock.
+pub(crate) const TIMESTAMP_LIMIT_CONFIG: &str = "message.timestamp.after.max.ms";
+
 /// Creates the topics that are missing from `known`. Returns each topic's ID, which distinguishes a re-created topic
 /// from its predecessor.
 ///
@@ -28,9 +31,9 @@ pub(crate) async fn ensure_topics(
             None => create_internal_topic(admin, topic, options).await?,
         };
         if i32::try_from(partitions) != Ok(topic.partitions) {
-            return Err(Error::Invalid(format!(
+            return Err(Error::partitions_changed(format!(
                 "internal topic {} has {partitions} partitions, but the application needs {} because its input \
-                 topics have changed; reset the application or use a different application ID",
+                 topics have changed",
                 topic.name, topic.partitions
             )));
         }
@@ -51,6 +54,15 @@ async fn create_internal_topic(
         assignments: BTreeMap::new(),
         configs: topic.configs_with_overrides(&options.topic_configs),
     };
+    if options.accepts_future_timestamps {
+        let mut unlimited = new.clone();
+        unlimited.configs.entry(TIMESTAMP_LIMIT_CONFIG.to_owned()).or_insert_with(|| i64::MAX.to_string());
+        match create_if_missing(admin, &unlimited).await {
+            // Brokers before Kafka 3.6 have neither the config nor the limit.
+            Err(Error::Client(error)) if error.code() == Some(ErrorCode::InvalidConfig) => {}
+            created => return created,
+        }
+    }
     create_if_missing(admin, &new).await
 }
 

@@ -6,6 +6,7 @@
 //! state from the group and the changelogs.
 
 mod commit;
+mod event_time;
 mod failure_tracker;
 pub(crate) mod global_tables;
 pub(crate) mod handle;
@@ -15,6 +16,7 @@ pub(crate) mod remote_queries;
 mod restore;
 mod standbys;
 mod streams_group;
+mod timestamp_limits;
 
 use crate::active_task::{ActiveTask, PENDING_OUTPUT_BYTES_MAX};
 use crate::assignor::{SubscriptionInfo, TaskAssignor};
@@ -138,6 +140,9 @@ pub(crate) struct Worker {
     last_committed_at: Option<Instant>,
     repartition_purged_at: Instant,
     stores_flushed_at: Instant,
+    /// `None` unless a task of the application waits for a watermark.
+    event_time: Option<Box<event_time::EventTimeProgress>>,
+    timestamp_limits: timestamp_limits::TimestampLimits,
 }
 
 impl Worker {
@@ -172,6 +177,8 @@ impl Worker {
             last_committed_at: None,
             repartition_purged_at: Instant::now(),
             stores_flushed_at: Instant::now(),
+            event_time: None,
+            timestamp_limits: timestamp_limits::TimestampLimits::default(),
             shared,
             thread_index,
             client,
@@ -233,6 +240,7 @@ impl Worker {
         }
         let Some(share) = Box::pin(self.find_share(stop)).await? else { return Ok(ExitReason::Stopped) };
         Box::pin(self.open_assigned_tasks(&share)).await?;
+        Box::pin(self.start_event_time()).await?;
         if !Box::pin(self.restore_stores(stop)).await? {
             self.drop_tasks();
             return Ok(if *stop.borrow() { ExitReason::Stopped } else { ExitReason::Rebalance });
@@ -276,6 +284,9 @@ impl Worker {
             // The `select!` above is biased, so it never polls the standby tasks while input records keep arriving.
             // Apply their fetched records here so that they are not starved.
             Box::pin(self.standbys.apply_fetched(&self.shared)).await?;
+            if self.next_progress_poll().is_some_and(|at| at <= Instant::now()) {
+                Box::pin(self.poll_progress()).await?;
+            }
             Box::pin(self.process_ready()).await?;
         }
     }
@@ -284,7 +295,8 @@ impl Worker {
     fn next_wakeup(&self) -> Instant {
         let is_busy = self.shared.topology.has_wall_clock_punctuation()
             || self.tasks.values().any(|task| task.has_pending_work());
-        if is_busy { Instant::now() + WALL_CLOCK_INTERVAL } else { self.membership.next_heartbeat_at() }
+        let wake = if is_busy { Instant::now() + WALL_CLOCK_INTERVAL } else { self.membership.next_heartbeat_at() };
+        self.next_progress_poll().map_or(wake, |poll| poll.min(wake))
     }
 
     fn flush_stores_if_due(&mut self) {
@@ -352,16 +364,21 @@ impl Worker {
         self.failure_tracker.record_outcome(&outcome, task.last_processed);
         let count = outcome?;
         let written = task.task.output().records().len();
-        let advanced = task.task.advance_wall_clock(globals, now).map_err(|error| task.task_error(error));
+        let released = match &mut self.event_time {
+            Some(progress) => progress.advance_task(task, globals, RECORDS_PER_TIME_SLICE, now),
+            None => Ok(0),
+        };
+        let advanced = released.and_then(|released| task.task.advance_wall_clock(globals, now).map(|()| released));
+        let advanced = advanced.map_err(|error| task.task_error(error));
         self.failure_tracker.has_clock_results |= advanced.is_err() || task.task.output().records().len() > written;
-        advanced?;
+        let released = advanced?;
         self.shared.counters.processed.add(count as u64);
         self.shared.counters.dropped.add(task.task.dropped_records() - dropped);
         match task.task.cached_change_count() > self.shared.options.cache_entries_max {
             true => self.flush_task(id).await?,
             false => self.send_task_output(id).await?,
         }
-        Ok(count)
+        Ok(count + released)
     }
 
     /// Updates `is_fully_fetched` for each input partition, by comparing the consumer's position with the partition's

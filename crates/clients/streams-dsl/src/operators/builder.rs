@@ -230,6 +230,20 @@ impl StreamsBuilder {
         self.graph.borrow_mut().timestamp_extractors.insert(topic.to_owned(), Arc::new(extract));
     }
 
+    /// Closes windows by a watermark instead of the highest timestamp seen. Kafka Streams has no equivalent.
+    ///
+    /// The watermark of a task is the lowest event time of all source partitions upstream of it, also across
+    /// repartition topics and instances. A record is therefore never late just because another partition was read
+    /// faster. A partition that is read to its end holds the watermark back for only
+    /// [`IDLE_TIMEOUT_MS`](crate::IDLE_TIMEOUT_MS) to twice that. A timestamp more than one minute ahead of the wall
+    /// clock does not advance time. The event times of `lookup_topics`, such as the table of a join, are ignored.
+    ///
+    /// The topology cannot have suppressions or versioned tables. A [`TestDriver`](crate::TestDriver) processes each
+    /// record to completion, so it does not use watermarks.
+    pub fn track_event_time(&self, lookup_topics: Vec<String>) {
+        self.graph.borrow_mut().lookup_topics = Some(lookup_topics);
+    }
+
     /// Creates a store for custom processors. See [`KStream::process`].
     #[must_use]
     pub fn key_value_store<K: Datum, V: Datum>(&self, name: &str) -> crate::KeyValueStore<K, V> {

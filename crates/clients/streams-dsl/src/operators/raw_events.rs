@@ -1,10 +1,11 @@
 //! Decoding of events whose schema is known only at run time, for example because a user entered it.
 
-use crate::datum::{Datum, default_key_codec};
+use crate::datum::{Datum, DeserializationError, default_key_codec};
 use crate::error::TaskError;
 use crate::operators::kstream::KStream;
 use crate::record::{Headers, Record};
 use crate::runtime::context::{ProcessResult, RecordForwarder, TaskContext, record_operator};
+use crate::window::TIMESTAMP_MAX;
 use std::sync::Arc;
 use types::{Offset, PartitionId, Timestamp};
 
@@ -68,6 +69,7 @@ impl KStream<Vec<u8>, Option<Vec<u8>>> {
                     let Record { key, value, timestamp, headers } = record;
                     let (key, value) = (key.map(Vec::as_slice), value.as_deref());
                     let (partition, offset) = (context.partition, context.origin.offset);
+                    let mut decode = |raw: &RawEvent<'_>| report_event_time(context, raw, decode(raw));
                     let raw = RawEvent { key, value, timestamp, headers, partition, offset };
                     match decode(&raw) {
                         Ok(Some((key, value, timestamp))) => {
@@ -84,4 +86,29 @@ impl KStream<Vec<u8>, Option<Vec<u8>>> {
             )
         })
     }
+}
+
+/// The key, value and event time of a decoded record, or `None` if it is skipped.
+type Decoded<K, V> = Result<Option<(Option<K>, V, Timestamp)>, TaskError>;
+
+/// Reports the event time of a decoded record to a task that tracks event time, and rejects a time that is too large to
+/// compute windows. If several operators decode the record, the earliest time applies.
+fn report_event_time<K, V>(context: &mut TaskContext<'_>, raw: &RawEvent<'_>, decoded: Decoded<K, V>) -> Decoded<K, V> {
+    if context.operator_time.clocks().is_none() {
+        return decoded;
+    }
+    let decoded = match decoded {
+        Ok(Some((_, _, time))) if time > TIMESTAMP_MAX => {
+            let reason = format!("invalid event time {}: expected milliseconds since the Unix epoch", time.0);
+            Err(TaskError::Record(DeserializationError(reason)))
+        }
+        decoded => decoded,
+    };
+    let time = match &decoded {
+        // A record without a value has no event time, and its timestamp may come from a different clock.
+        Ok(Some((_, _, time))) if raw.value.is_some() => *time,
+        _ => Timestamp::NONE,
+    };
+    context.decoded_time = Some(context.decoded_time.map_or(time, |earlier| earlier.min(time)));
+    decoded
 }

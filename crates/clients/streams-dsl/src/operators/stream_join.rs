@@ -8,8 +8,9 @@ use crate::operators::kstream::KStream;
 use crate::record::{Headers, Record};
 use crate::runtime::changelog_format::{ChangelogFormat, WindowChangelogFormat};
 use crate::runtime::context::{
-    ProcessResult, RecordForwarder, RecordOperator, TaskContext, TypeErasedOperator, record_operator,
+    ProcessResult, Punctuation, RecordForwarder, RecordOperator, TaskContext, TypeErasedOperator, record_operator,
 };
+use crate::runtime::event_time::OperatorTime;
 use crate::runtime::graph::{OperatorGraph, OperatorProperties, StoreKind};
 use crate::runtime::state::{SegmentedStore, decode_error, split_row_key};
 use crate::window::JoinWindows;
@@ -142,8 +143,11 @@ impl<K: Key, A: Value> KStream<K, A> {
                 );
                 let stores: Vec<usize> = [join_stores.right.store].into_iter().chain(unmatched.clone()).collect();
                 writer.add_processor(this, &[this_above], &stores, left_side.into_factory());
+                // Both sides share the store of unmatched events, so the delay is counted once.
+                writer.follow_watermark(join_stores.unmatched_store.map_or(0, |_| windows.retention_ms()));
                 let stores: Vec<usize> = [join_stores.left.store].into_iter().chain(unmatched).collect();
                 writer.add_processor(other, &[other_above], &stores, right_side.into_factory());
+                writer.follow_watermark(0);
                 writer.add_processor(&merge_node, &join_nodes, &[], |next| {
                     let next = RecordForwarder::<K, R>::new(next);
                     record_operator(move |context, record: Record<'_, K, R>| next.forward(context, record))
@@ -433,7 +437,9 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> JoinSide<K, M, O, R> 
     ) -> ProcessResult {
         let grace_ms = self.windows.grace_ms;
         let oldest = context.operator_clocks[unmatched.oldest_timestamp_clock_index];
-        if oldest != UNKNOWN_TIMESTAMP && oldest + self.span.1 + grace_ms >= now {
+        // A watermark may not advance again, so it must not leave an expired event for a later scan.
+        let is_exact = matches!(context.operator_time, OperatorTime::Watermark(_));
+        if !is_exact && oldest != UNKNOWN_TIMESTAMP && oldest + self.span.1 + grace_ms >= now {
             return Ok(());
         }
         context.operator_clocks[unmatched.oldest_timestamp_clock_index] = UNKNOWN_TIMESTAMP;
@@ -445,7 +451,7 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> JoinSide<K, M, O, R> 
             let at = i64::from_be_bytes(*at);
             let is_left = rest[0] == 1;
             context.operator_clocks[unmatched.oldest_timestamp_clock_index] = at;
-            if is_open == [true; 2] {
+            if is_open == [true; 2] || is_exact && at + self.span.0.min(self.span.1) + grace_ms >= now {
                 break;
             }
             let wait_ms = if is_left { self.windows.after_ms } else { self.windows.before_ms };
@@ -489,7 +495,7 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> JoinSide<K, M, O, R> 
 impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> RecordOperator<K, M> for JoinSide<K, M, O, R> {
     fn process(&mut self, context: &mut TaskContext<'_>, record: Record<'_, K, M>) -> ProcessResult {
         let at = record.timestamp;
-        let now = context.advance_clock(self.stream_time_clock, at);
+        let now = context.advance_window_time(self.stream_time_clock, at);
         let (key, value) = match (record.key, record.value.as_non_null()) {
             (Some(key), Some(value)) => (key, value),
             (None, Some(value)) if self.emits_unmatched => {
@@ -531,6 +537,15 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> RecordOperator<K, M> 
                 Ok(())
             }
             None => self.next.forward(context, record.with_value(&(self.join)(Some(value), None))),
+        }
+    }
+
+    fn punctuate(&mut self, context: &mut TaskContext<'_>, watermark: Punctuation) -> ProcessResult {
+        let now = context.advance_window_time(self.stream_time_clock, watermark.time);
+        self.other_store.drop_expired_segments(context, i64::MAX);
+        match self.outer_join_store {
+            Some(unmatched) => self.emit_expired_unmatched(context, unmatched, now),
+            None => Ok(()),
         }
     }
 }

@@ -317,6 +317,7 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
                     }
                 }
             });
+            writer.follow_watermark(rows.retention_ms());
         })
     }
 

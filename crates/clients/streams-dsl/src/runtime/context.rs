@@ -9,6 +9,7 @@ use crate::error::TaskError;
 use crate::output::{Output, RecordEnvelope};
 use crate::record::{Change, Headers, Record};
 use crate::runtime::cache::RecordCache;
+use crate::runtime::event_time::{OperatorTime, is_future};
 use crate::runtime::graph::StoreSpec;
 use crate::skipped::SkipReason;
 use crate::store::TransactionalStore;
@@ -41,6 +42,10 @@ pub(crate) struct TaskContext<'t> {
     /// The origin of the current record.
     pub(crate) origin: RecordOrigin,
     pub(crate) topics: &'t [Arc<str>],
+    pub(crate) operator_time: OperatorTime,
+    /// The event time that decoding assigned to the current source record, which replaces the record's timestamp. It is
+    /// [`Timestamp::NONE`] if the record has no event time.
+    pub(crate) decoded_time: Option<Timestamp>,
 }
 
 /// The source topic and offset of a record.
@@ -94,6 +99,23 @@ impl TaskContext<'_> {
     pub(crate) fn advance_clock(&mut self, clock: usize, to: Timestamp) -> i64 {
         self.operator_clocks[clock] = self.operator_clocks[clock].max(to.0);
         self.operator_clocks[clock]
+    }
+
+    /// Returns the time by which a windowed operator closes windows, after it has received an event with timestamp
+    /// `seen`. `clock` is the index of the entry in `operator_clocks` that holds this time.
+    pub(crate) fn advance_window_time(&mut self, clock: usize, seen: Timestamp) -> i64 {
+        match self.operator_time {
+            OperatorTime::Highest => self.advance_clock(clock, seen),
+            OperatorTime::SinglePartition(_) if is_future(seen, self.wall_clock) => self.operator_clocks[clock],
+            OperatorTime::SinglePartition(clocks) => {
+                self.advance_clock(clocks.watermark(), seen);
+                self.advance_clock(clock, seen)
+            }
+            OperatorTime::Watermark(clocks) => {
+                let watermark = Timestamp(self.operator_clocks[clocks.watermark()]);
+                self.advance_clock(clock, watermark)
+            }
+        }
     }
 
     /// Counts a record that was dropped because it was late or lacked a required key.

@@ -10,6 +10,7 @@
 
 use crate::runtime::changelog_format::ChangelogFormat;
 use crate::runtime::context::{Schedule, TypeErasedOperator};
+use crate::runtime::event_time::ReorderBuffer;
 use crate::runtime::source::{SourceOperator, TimestampExtractor};
 use regex::Regex;
 use std::cmp::Reverse;
@@ -101,6 +102,9 @@ pub(crate) struct OperatorGraph {
     pub(crate) clock_count: usize,
     /// Sets of source nodes whose topics must be co-partitioned.
     pub(crate) copartition_groups: Vec<BTreeSet<String>>,
+    /// The topics that do not drive event time, or `None` if the topology does not track event time.
+    pub(crate) lookup_topics: Option<Vec<String>>,
+    pub(crate) reorder_buffers: Vec<ReorderBuffer>,
     /// The first error found while building the topology. Later errors are discarded because they are often
     /// consequences of the first.
     invalid: Option<Invalid>,
@@ -129,6 +133,8 @@ impl OperatorGraph {
             timestamp_extractors: BTreeMap::new(),
             clock_count: crate::runtime::context::STREAM_TIME + 1,
             copartition_groups: Vec::new(),
+            lookup_topics: None,
+            reorder_buffers: Vec::new(),
             invalid: None,
         }
     }
@@ -317,6 +323,9 @@ pub(crate) struct ProcessorNode {
     pub(crate) parents: Vec<usize>,
     pub(crate) children: Vec<usize>,
     pub(crate) stores: BTreeSet<usize>,
+    /// Set if the node is punctuated when the watermark advances. Holds the time in milliseconds by which the timestamps
+    /// of its results can trail the watermark.
+    pub(crate) watermark_delay_ms: Option<i64>,
 }
 
 pub(crate) enum NodeRole {
@@ -421,6 +430,11 @@ impl NodeWriter<'_> {
         self.schedules.push(PunctuatedNode { node: self.nodes.len() - 1, schedule, next });
     }
 
+    /// Makes the most recently added node follow the watermark. See [`ProcessorNode::watermark_delay_ms`].
+    pub(crate) fn follow_watermark(&mut self, delay_ms: i64) {
+        self.nodes.last_mut().expect("a node should have been added").watermark_delay_ms = Some(delay_ms);
+    }
+
     pub(crate) fn add_sink(
         &mut self,
         name: &str,
@@ -445,7 +459,14 @@ impl NodeWriter<'_> {
             self.nodes[parent].children.push(id);
         }
         let stores = stores.iter().copied().collect();
-        self.nodes.push(ProcessorNode { name: name.to_owned(), role, parents, children: Vec::new(), stores });
+        self.nodes.push(ProcessorNode {
+            name: name.to_owned(),
+            role,
+            parents,
+            children: Vec::new(),
+            stores,
+            watermark_delay_ms: None,
+        });
     }
 
     pub(crate) fn set_invalid(&mut self, reason: String) {

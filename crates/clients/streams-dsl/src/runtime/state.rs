@@ -15,9 +15,11 @@ use crate::error::TaskError;
 use crate::record::Headers;
 use crate::runtime::changelog_format::{ChangelogFormat, WindowChangelogFormat};
 use crate::runtime::context::TaskContext;
+use crate::runtime::event_time::OperatorTime;
 use crate::runtime::graph::{OperatorGraph, StoreKind};
 use crate::store::Row;
 use std::marker::PhantomData;
+use std::ops::Bound;
 use types::Timestamp;
 
 /// Read access to a table's rows.
@@ -150,6 +152,8 @@ pub(crate) struct SegmentedStore {
 
 /// Length of the prefix before the key: the segment number and the key's length.
 const ROW_KEY_PREFIX_BYTES: usize = 12;
+/// The number of remaining segments up to which a lookup reads each one without checking whether it is empty.
+const MAX_PROBED_SEGMENTS: i64 = 4;
 
 impl SegmentedStore {
     /// Creates a segmented store and registers it in `graph` under `name`. `windows` selects its changelog format.
@@ -198,7 +202,19 @@ impl SegmentedStore {
 
     /// Returns the earliest timestamp within the retention period.
     pub(crate) fn min_retained_time(self, context: &TaskContext<'_>) -> i64 {
-        (context.operator_clocks[self.max_timestamp_clock] - self.retention_ms + 1).max(0)
+        let highest = context.operator_clocks[self.max_timestamp_clock];
+        let now = match context.operator_time {
+            OperatorTime::Highest => highest,
+            OperatorTime::SinglePartition(clocks) => highest.min(context.operator_clocks[clocks.watermark()]),
+            // More events can arrive whose timestamp equals the watermark.
+            OperatorTime::Watermark(clocks) => context.operator_clocks[clocks.watermark()] - 1,
+        };
+        (now - self.retention_ms + 1).max(0)
+    }
+
+    /// Returns the retention period in milliseconds.
+    pub(crate) fn retention_ms(self) -> i64 {
+        self.retention_ms
     }
 
     pub(crate) fn get(self, context: &TaskContext<'_>, key: &[u8], time: i64, rest: &[u8]) -> Option<Vec<u8>> {
@@ -261,6 +277,13 @@ impl SegmentedStore {
             let (low, high) = (self.row_key(key, start, &[]), self.row_key(key, to.min(next_segment - 1), &[0xff; 8]));
             found.extend(context.store_at(self.store).range(&low, &high));
             start = next_segment;
+            // Rows far ahead of the watermark leave many empty segments in between, so jump to the next row.
+            if (to - start) / self.interval_ms > MAX_PROBED_SEGMENTS {
+                let prefix = self.segment_prefix(start);
+                let next = context.store_at(self.store).first_row_from(Bound::Included(&prefix[..]));
+                let Some((row, _)) = next else { break };
+                start = start.max(split_row_key(&row).1 / self.interval_ms * self.interval_ms);
+            }
         }
         found
     }

@@ -84,3 +84,17 @@ fn error_lists_missing_source_topics() {
 fn task_id_format_matches_kafka_streams() {
     assert_eq!(TaskId { subtopology: 1, partition: 12 }.to_string(), "1_12");
 }
+
+#[test]
+fn repartition_topic_keeps_its_partitions_if_event_time_is_tracked() {
+    for (is_tracked, expected) in [(true, 2), (false, 4)] {
+        let topics = resolve_internal_topics(&[("in", 4), ("app-moved-repartition", 2)], |builder| {
+            if is_tracked {
+                builder.track_event_time(Vec::new());
+            }
+            let _counts = builder.stream::<String, String>("in").named("moved").repartition().group_by_key().count("n");
+        });
+        let counts: Vec<i32> = topics.expect("the topics should resolve").iter().map(|topic| topic.1).collect();
+        assert_eq!(counts, [expected, expected]);
+    }
+}

@@ -16,6 +16,7 @@ use record::Header;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::time::{Duration, Instant};
+use types::Timestamp;
 
 /// The producer's `transaction.timeout.ms`, which has the same value as in Kafka Streams. If a thread dies in the
 /// middle of a transaction and never restarts, that transaction blocks other clients for at most this long.
@@ -58,11 +59,17 @@ impl Worker {
         self.begin_txn_if_needed()?;
         self.send_dead_letters(id).await?;
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(()) };
-        let topics = self.shared.topology.topics();
+        let (topics, now) = (self.shared.topology.topics(), time::now());
         for record in task.task.output().records() {
             let headers = record.headers.0.iter().map(|(key, value)| Header { key, value: value.as_deref() });
             let headers: Vec<Header<'_>> = headers.collect();
-            let timestamp = if record.timestamp.0 < 0 { time::now() } else { record.timestamp };
+            let timestamp = match record.timestamp {
+                Timestamp(..0) => now,
+                ahead if ahead > now && self.shared.options.accepts_future_timestamps => {
+                    Box::pin(self.timestamp_limits.apply(&self.client, &topics[record.topic], ahead, now)).await
+                }
+                timestamp => timestamp,
+            };
             let to_send = ProducerRecord {
                 partition: record.partition.map(|partition| partition.0),
                 key: record.key,

@@ -4,7 +4,7 @@
 use crate::datum::{Datum, Key, Value};
 use crate::operators::windowed::WindowAggregateCommon;
 use crate::record::{Change, Headers, Record};
-use crate::runtime::context::{ChangeForwarder, ProcessResult, RecordOperator, TaskContext};
+use crate::runtime::context::{ChangeForwarder, ProcessResult, Punctuation, RecordOperator, TaskContext};
 use crate::runtime::state::{decode_error, split_row_key};
 use crate::window::{EmitStrategy, SessionWindows, Windowed};
 use std::sync::Arc;
@@ -45,7 +45,7 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SessionWindowAggregate
         };
         let at = record.timestamp;
         let closed =
-            context.advance_clock(self.parts.stream_time_clock, at) - self.windows.grace_ms - self.windows.gap_ms;
+            context.advance_window_time(self.parts.stream_time_clock, at) - self.windows.grace_ms - self.windows.gap_ms;
         let row = self.parts.encode_key(key);
         let found = self.find_sessions(context, &row, at.0)?;
         let start = found.iter().map(|session| session.start).fold(at.0, i64::min);
@@ -73,6 +73,11 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SessionWindowAggregate
         self.parts.put_cached(context, (&row, end, &start.to_be_bytes()), logged, at);
         self.emit_update(context, (key, &row), (start, end), (value.as_ref(), None), at)?;
         self.close_sessions(context, closed)
+    }
+
+    fn punctuate(&mut self, context: &mut TaskContext<'_>, watermark: Punctuation) -> ProcessResult {
+        let now = context.advance_window_time(self.parts.stream_time_clock, watermark.time);
+        self.close_sessions(context, now - self.windows.grace_ms - self.windows.gap_ms)
     }
 }
 

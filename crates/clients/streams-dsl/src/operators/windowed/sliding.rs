@@ -10,7 +10,7 @@ use crate::datum::{Datum, Key, Value};
 use crate::error::TaskError;
 use crate::operators::windowed::{WindowAggregateCommon, WindowUpdate, ZERO_SEQUENCE_SUFFIX};
 use crate::record::{Change, Record};
-use crate::runtime::context::{ChangeForwarder, ProcessResult, RecordOperator, TaskContext};
+use crate::runtime::context::{ChangeForwarder, ProcessResult, Punctuation, RecordOperator, TaskContext};
 use crate::runtime::state::{decode_timestamped, split_row_key};
 use crate::window::{EmitStrategy, SlidingWindows, Windowed};
 use std::sync::Arc;
@@ -42,7 +42,7 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SlidingWindowAggregate
             return Ok(());
         };
         let SlidingWindows { difference_ms, grace_ms } = self.windows;
-        let close_time = context.advance_clock(self.parts.stream_time_clock, record.timestamp) - grace_ms;
+        let close_time = context.advance_window_time(self.parts.stream_time_clock, record.timestamp) - grace_ms;
         let at = record.timestamp.0;
         if at + difference_ms < close_time {
             context.drop_record();
@@ -58,6 +58,11 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SlidingWindowAggregate
         }
         self.process_in_order(context, &event)?;
         self.close_windows(context, close_time)
+    }
+
+    fn punctuate(&mut self, context: &mut TaskContext<'_>, watermark: Punctuation) -> ProcessResult {
+        let now = context.advance_window_time(self.parts.stream_time_clock, watermark.time);
+        self.close_windows(context, now - self.windows.grace_ms)
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::datum::{Datum, Key, Value};
 use crate::operators::windowed::{WindowAggregateCommon, WindowUpdate, ZERO_SEQUENCE_SUFFIX};
 use crate::record::Record;
-use crate::runtime::context::{ChangeForwarder, ProcessResult, RecordOperator, TaskContext};
+use crate::runtime::context::{ChangeForwarder, ProcessResult, Punctuation, RecordOperator, TaskContext};
 use crate::runtime::state::decode_timestamped;
 use crate::window::{EmitStrategy, TimeWindows, Windowed};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for TimeWindowAggregate<K,
             return Ok(());
         };
         let (parts, size_ms) = (&self.parts, self.windows.size_ms);
-        let closed = context.advance_clock(parts.stream_time_clock, record.timestamp) - self.windows.grace_ms;
+        let closed = context.advance_window_time(parts.stream_time_clock, record.timestamp) - self.windows.grace_ms;
         let row = parts.encode_key(key);
         for start in self.windows.window_starts(record.timestamp.0) {
             if start + size_ms <= closed {
@@ -40,6 +40,11 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for TimeWindowAggregate<K,
             parts.update_window(context, record, key, &row, &self.next, update)?;
         }
         self.close_windows(context, closed)
+    }
+
+    fn punctuate(&mut self, context: &mut TaskContext<'_>, watermark: Punctuation) -> ProcessResult {
+        let now = context.advance_window_time(self.parts.stream_time_clock, watermark.time);
+        self.close_windows(context, now - self.windows.grace_ms)
     }
 }
 

@@ -1,0 +1,83 @@
+//! Repartitioning that preserves the time order of the upstream partitions.
+//!
+//! Each record is written with its *order time* as the timestamp: the stream time of the task that wrote it. Order
+//! times never decrease within an upstream partition. Sorting by them therefore keeps the order of each partition and
+//! merges the partitions by timestamp, as a task does with the topics that it reads directly.
+
+use crate::datum::{Datum, DeserializationError, Key};
+use crate::operators::kstream::KStream;
+use crate::record::Record;
+use crate::runtime::changelog_format::ChangelogFormat;
+use crate::runtime::context::{ProcessResult, RecordForwarder, STREAM_TIME, TaskContext, record_operator};
+use crate::runtime::event_time::{Precedence, ReorderBuffer};
+use crate::runtime::graph::{OperatorProperties, StoreKind};
+use types::Timestamp;
+
+/// The value of a record in an ordered repartition topic. Encoded as the event time, a byte that is 0 for a null value,
+/// and the value.
+#[derive(Clone)]
+struct TimedValue<T> {
+    event_time: Timestamp,
+    value: Option<T>,
+}
+
+impl<T: Datum> Datum for TimedValue<T> {
+    fn encode(&self, bytes: &mut Vec<u8>) {
+        bytes.extend_from_slice(&self.event_time.0.to_be_bytes());
+        bytes.push(u8::from(self.value.is_some()));
+        if let Some(value) = &self.value {
+            value.encode(bytes);
+        }
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, DeserializationError> {
+        let truncated = || DeserializationError("a record of an ordered repartition topic is truncated".to_owned());
+        let (time, rest) = bytes.split_first_chunk::<8>().ok_or_else(truncated)?;
+        let (has_value, rest) = rest.split_first().ok_or_else(truncated)?;
+        let value = if *has_value == 0 { None } else { Some(T::decode(rest)?) };
+        Ok(TimedValue { event_time: Timestamp(i64::from_be_bytes(*time)), value })
+    }
+}
+
+impl<K: Key, T: Datum> KStream<K, Option<T>> {
+    /// Repartitions the events by key through the internal topic `{name}-repartition`, and restores their time order.
+    ///
+    /// Records wait in the store `{name}-buffer` until every upstream partition has passed their time or has been read
+    /// to its end. If the inputs of a join are repartitioned this way, the join receives them merged by record
+    /// timestamp, with ties decided by `precedence`. The records of one upstream partition keep their order. Null keys
+    /// are treated as in [`KStream::repartition`].
+    ///
+    /// Requires [`StreamsBuilder::track_event_time`](crate::StreamsBuilder::track_event_time).
+    #[must_use]
+    pub fn repartition_in_order(&self, name: &str, precedence: Precedence) -> KStream<K, Option<T>> {
+        let timed: KStream<K, TimedValue<T>> = self.add_operator("KSTREAM-ORDER-", self.keys.clone(), true, |next| {
+            let next = RecordForwarder::<K, TimedValue<T>>::new(next);
+            record_operator(move |context: &mut TaskContext<'_>, record: Record<'_, K, Option<T>>| -> ProcessResult {
+                let value = TimedValue { event_time: record.timestamp, value: record.value.clone() };
+                let order_time = Timestamp(context.operator_clocks[STREAM_TIME].max(0));
+                next.forward(context, record.with_value(&value).with_timestamp(order_time))
+            })
+        });
+        let moved = timed.named(&format!("{name}-repartition")).repartition();
+        let mut graph = self.graph.borrow_mut();
+        let topic = graph.register_topic(&format!("{name}-repartition"), true);
+        let node = format!("{name}-buffer");
+        let store = graph.register_store(&node, StoreKind::KeyValue);
+        graph.stores[store].changelog_format = ChangelogFormat::Plain;
+        graph.reorder_buffers.push(ReorderBuffer { topic, store, precedence });
+        let operator = graph.add_operator(&[moved.operator_index], &node, OperatorProperties::default(), {
+            let node = node.clone();
+            move |writer| {
+                writer.add_processor(&node, &writer.parent_names(), &[store], |next| {
+                    let next = RecordForwarder::<K, Option<T>>::new(next);
+                    record_operator(move |context: &mut TaskContext<'_>, record: Record<'_, K, TimedValue<T>>| {
+                        let TimedValue { event_time, value } = record.value;
+                        next.forward(context, record.with_value(value).with_timestamp(*event_time))
+                    })
+                });
+            }
+        });
+        drop(graph);
+        KStream::new(&self.graph, operator, node, moved.source_node_names.clone(), self.keys.clone(), false)
+    }
+}

@@ -1,0 +1,88 @@
+//! The properties of a topology that determine how event time passes through it.
+
+use super::Topology;
+use crate::runtime::event_time::EventTimeClocks;
+use crate::runtime::graph::{Invalid, OperatorGraph, StoreKind};
+use std::collections::BTreeSet;
+
+/// Allocates the event-time clocks if the topology tracks event time.
+pub(super) fn allocate_clocks(graph: &mut OperatorGraph) -> Result<Option<EventTimeClocks>, Invalid> {
+    if graph.lookup_topics.is_none() {
+        return match graph.reorder_buffers.is_empty() {
+            true => Ok(None),
+            false => Err(Invalid("`repartition_in_order` needs event time; call `track_event_time`".to_owned())),
+        };
+    }
+    let unsupported =
+        graph.stores.iter().find(|store| matches!(store.kind, StoreKind::Suppressed | StoreKind::Versioned { .. }));
+    if let Some(store) = unsupported {
+        return Err(Invalid(format!(
+            "store {} belongs to a suppression or a versioned table, which cannot follow a watermark; remove it or \
+             do not call `track_event_time`",
+            store.name
+        )));
+    }
+    let clocks = EventTimeClocks { first: graph.clock_count };
+    graph.clock_count = clocks.source(graph.topics.len());
+    Ok(Some(clocks))
+}
+
+impl Topology {
+    /// Returns whether [`StreamsBuilder::track_event_time`](crate::StreamsBuilder::track_event_time) was called.
+    #[must_use]
+    pub fn tracks_event_time(&self) -> bool {
+        self.event_time_clocks.is_some()
+    }
+
+    /// Returns whether the topic at this index is a source topic whose event time counts for the watermark.
+    #[must_use]
+    pub fn drives_event_time(&self, topic: usize) -> bool {
+        !self.is_internal(topic) && !self.lookup_topics.iter().any(|name| **name == *self.topics[topic])
+    }
+
+    /// Returns the IDs of the subtopologies that have windows, each after those upstream of it. Each ID is paired with
+    /// the time in milliseconds by which its watermark must trail that of the source topics, because windows upstream
+    /// of it hold records back.
+    #[must_use]
+    pub fn windowed_subtopologies(&self) -> Vec<(usize, i64)> {
+        let upstream = self.upstream_subtopologies();
+        let mut ids: Vec<usize> = (0..upstream.len()).filter(|&id| self.watermark_delay_ms(id).is_some()).collect();
+        ids.sort_by_key(|&id| upstream[id].len());
+        let delay = |id: usize| {
+            let others = upstream[id].iter().filter(|&&other| other != id);
+            others.filter_map(|&other| self.watermark_delay_ms(other)).fold(0, i64::saturating_add)
+        };
+        ids.into_iter().map(|id| (id, delay(id))).collect()
+    }
+
+    /// Returns how far the timestamps of a subtopology's results can trail its watermark, or `None` if it has no
+    /// windows.
+    pub(crate) fn watermark_delay_ms(&self, subtopology: usize) -> Option<i64> {
+        self.nodes_of(subtopology).filter_map(|node| self.nodes[node].watermark_delay_ms).reduce(i64::saturating_add)
+    }
+
+    /// Returns for each subtopology the subtopologies whose output reaches it through internal topics. A subtopology in
+    /// a cycle, such as one of a foreign-key join, is upstream of itself.
+    pub(crate) fn upstream_subtopologies(&self) -> Vec<BTreeSet<usize>> {
+        let writers = self.direct_writers();
+        let reachable = |direct: &Vec<usize>| {
+            let (mut found, mut pending) = (BTreeSet::new(), direct.clone());
+            while let Some(id) = pending.pop() {
+                if found.insert(id) {
+                    pending.extend(&writers[id]);
+                }
+            }
+            found
+        };
+        writers.iter().map(reachable).collect()
+    }
+
+    /// Returns for each subtopology the subtopologies that write the internal topics that it reads.
+    pub(crate) fn direct_writers(&self) -> Vec<Vec<usize>> {
+        let parts = self.subtopologies();
+        let writes_to = |writer: usize, reader: usize| {
+            parts[writer].sinks.iter().any(|&topic| self.is_internal(topic) && parts[reader].sources.contains(&topic))
+        };
+        (0..parts.len()).map(|reader| (0..parts.len()).filter(|&writer| writes_to(writer, reader)).collect()).collect()
+    }
+}
