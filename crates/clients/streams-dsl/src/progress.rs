@@ -219,3 +219,6 @@ impl ProgressTracker {
         progress.committed >= progress.end || self.previous.get(&id).is_some_and(keeps_up)
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -9,8 +9,10 @@ use crate::shared_state_dir::SharedStateDir;
 use crate::task_id::TaskId;
 use client::{Client, Consumer, ConsumerOptions, Isolation, OffsetResetPolicy, PartitionRecords, Start};
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::ops::{Bound, ControlFlow};
+use std::time::Duration;
 use streams_dsl::{StateStore, StoreChanges};
 use tokio::sync::watch;
 use types::{Offset, SeededRng, Uuid};
@@ -21,6 +23,10 @@ const MAX_APPLY_BATCH: usize = 256;
 /// The size of the header stored before each value, which holds the timestamp, offset and key length. The record's
 /// original key follows the header only if it differs from the lookup key. Otherwise the key length is 0.
 const HEADER_BYTES: usize = 20;
+/// The size of a stored deletion, which consists of only a timestamp.
+const DELETION_BYTES: usize = 8;
+/// How often a replica checks whether partitions were added to its topic.
+const PARTITION_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Converts a record key to its lookup key. Returning `None` skips the record.
 type LookupKeyFn = Box<dyn Fn(&[u8]) -> Option<Vec<u8>> + Send + Sync>;
@@ -118,6 +124,25 @@ impl TableReplica {
         let _ = is_read.wait_for(|is_read| *is_read).await;
     }
 
+    /// Waits until the topic has partitions that this replica does not read. The replica must then be replaced.
+    pub async fn wait_for_added_partitions(&self, client: &Client) {
+        loop {
+            tokio::time::sleep(PARTITION_CHECK_INTERVAL).await;
+            match client.refresh_topic(&self.topic, false).await {
+                Ok(topic) if topic.partitions.len() > self.partitions.len() => return,
+                Ok(_) => {}
+                Err(error) => tracing::debug!(topic = %self.topic, %error, "failed to check for added partitions"),
+            }
+        }
+    }
+
+    /// Returns whether a deletion of `key` in `partition` must be stored, because it may hide a row in another one.
+    fn must_store_deletion(&self, partition: i32, key: &[u8]) -> bool {
+        let is_loading = !*self.is_read.borrow();
+        let mut others = (0..).zip(&self.partitions).filter(|(other, _)| *other != partition);
+        others.any(|(_, store)| is_loading || store.lock().get(key).is_some())
+    }
+
     fn apply_records(&self, records: &PartitionRecords) -> Result<(), Error> {
         let Some(store) = usize::try_from(records.partition).ok().and_then(|at| self.partitions.get(at)) else {
             return Ok(());
@@ -137,7 +162,10 @@ impl TableReplica {
                     row.extend_from_slice(value);
                     row
                 };
-                changes.rows.insert(&key, record.value.map(row).as_deref());
+                let deletion = || {
+                    self.must_store_deletion(records.partition, &key).then(|| record.timestamp.0.to_be_bytes().to_vec())
+                };
+                changes.rows.insert(&key, record.value.map(row).or_else(deletion).as_deref());
             }
             if changes.rows.len() >= MAX_APPLY_BATCH {
                 store.lock().apply(std::mem::take(&mut changes), Offset(record.offset.0 + 1));
@@ -150,21 +178,37 @@ impl TableReplica {
 
     /// Returns the rows for `key`. If `more` is 0, the stored key must equal `key`. Otherwise this returns every row
     /// whose stored key is `key` followed by exactly `more` bytes, such as a window's timestamps.
+    ///
+    /// If a key has records in several partitions, such as after partitions were added, the newest one applies.
     #[must_use]
     pub fn rows(&self, key: &[u8], more: usize) -> Vec<TableRow> {
-        let mut found = Vec::new();
+        let mut found: Vec<StoredRow> = Vec::new();
         for (partition, store) in (0..).zip(&self.partitions) {
             let store = store.lock();
             if more == 0 {
-                found.extend(store.get(key).and_then(|row| decode_row(partition, key, &row)));
+                found.extend(store.get(key).map(|row| (partition, key.to_vec(), row.into_owned())));
                 continue;
             }
             let rows = store.scan(Bound::Included(key)).take_while(|(found, _)| found.starts_with(key));
             let rows = rows.filter(|(found, _)| found.len() == key.len() + more);
-            found.extend(rows.filter_map(|(key, row)| decode_row(partition, &key, &row)));
+            found.extend(rows.map(|(key, row)| (partition, key.into_owned(), row.into_owned())));
         }
-        found
+        newest_rows(found)
     }
+}
+
+/// The partition, lookup key and stored bytes of a row or a deletion.
+type StoredRow = (i32, Vec<u8>, Vec<u8>);
+
+/// Returns the row with the highest timestamp for each key, or the one in the highest partition if there is a tie.
+fn newest_rows(mut found: Vec<StoredRow>) -> Vec<TableRow> {
+    found.sort_by_key(|(partition, _, row)| (row.first_chunk().copied().map(i64::from_be_bytes), *partition));
+    let mut newest = BTreeMap::new();
+    for (partition, key, row) in found {
+        newest.insert(key, (partition, row));
+    }
+    let rows = newest.iter().filter(|(_, (_, row))| row.len() != DELETION_BYTES);
+    rows.filter_map(|(key, (partition, row))| decode_row(*partition, key, row)).collect()
 }
 
 fn decode_row(partition: i32, key: &[u8], row: &[u8]) -> Option<TableRow> {
@@ -175,4 +219,23 @@ fn decode_row(partition: i32, key: &[u8], row: &[u8]) -> Option<TableRow> {
     let (record_key, value) = rest.split_at_checked(usize::try_from(length).ok()?)?;
     let key = if record_key.is_empty() { key } else { record_key };
     Some(TableRow { partition, offset, timestamp, key: key.to_vec(), value: value.to_vec() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{HEADER_BYTES, newest_rows};
+
+    #[test]
+    fn newest_record_of_a_key_applies_across_partitions() {
+        let deletion = |timestamp: i64| timestamp.to_be_bytes().to_vec();
+        let row = |timestamp: i64| [deletion(timestamp), vec![0; HEADER_BYTES - 8]].concat();
+        let found = vec![
+            (0, b"moved".to_vec(), row(9)),
+            (0, b"deleted".to_vec(), row(1)),
+            (3, b"moved".to_vec(), row(2)),
+            (3, b"deleted".to_vec(), deletion(5)),
+        ];
+        let rows: Vec<(Vec<u8>, i32)> = newest_rows(found).into_iter().map(|row| (row.key, row.partition)).collect();
+        assert_eq!(rows, [(b"moved".to_vec(), 0)]);
+    }
 }

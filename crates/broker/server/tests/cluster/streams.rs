@@ -681,3 +681,45 @@ async fn internal_topics_inherit_the_replication_factor_of_the_source() {
     let internal = topics.topics.values().filter(|topic| topic.name.starts_with("words-"));
     assert_eq!(internal.map(|topic| topic.partitions[0].replicas.len()).collect::<Vec<_>>(), [3, 3]);
 }
+
+/// One partition is far ahead of the other, and contains a timestamp that a topic rejects by default.
+#[tokio::test]
+async fn watermark_closes_a_window_only_after_all_partitions_have_passed_it() {
+    let (cluster, client) = start_node_with_topics("streams-watermark", "totals").await;
+    let producer =
+        Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
+    let produce = async |partition: i32, times: &[&str]| {
+        for time in times {
+            let (partition, value) = (Some(partition), Some(time.as_bytes()));
+            let record = ProducerRecord { partition, value, timestamp_ms: 1, ..ProducerRecord::default() };
+            producer.send("lines", &record).await.expect("the record should be buffered");
+        }
+        producer.flush().await.expect("the flush should succeed");
+    };
+    produce(0, &["100", "99999999999999", "9000", "200", "9000"]).await;
+    produce(1, &["300", "9000"]).await;
+    let define = |builder: &StreamsBuilder| {
+        builder.track_event_time(Vec::new());
+        let time = |text: &String, _: i64| text.parse::<i64>().expect("the value should be a timestamp");
+        builder.timestamp_extractor("lines", time);
+        let lines = builder.stream::<String, Option<String>>("lines").select_key(|_, _| "all".to_owned());
+        let windows = TimeWindows::of_size(Duration::from_secs(1)).grace(Duration::ZERO);
+        lines
+            .repartition_in_order("all", streams::dsl::Precedence::Stream)
+            .group_by_key()
+            .windowed_by(windows)
+            .emit_strategy(streams::dsl::EmitStrategy::OnWindowClose)
+            .count("seconds")
+            .to_stream()
+            .select_key(|_, _| "first".to_owned())
+            .to("totals");
+    };
+    let dir = TempDir::new("streams-state");
+    let options = StreamsOptions { accepts_future_timestamps: true, ..streams_options(&cluster, &dir) };
+    let app = App::new("seconds", define, options).expect("the topology should be valid");
+    let mut totals = BTreeMap::new();
+    app.run_until(async { totals = wait_for_counts(&client, "totals", 1).await })
+        .await
+        .expect("the application should stop cleanly");
+    assert_eq!(totals["first"], [3]);
+}

@@ -323,8 +323,8 @@ pub(crate) struct ProcessorNode {
     pub(crate) parents: Vec<usize>,
     pub(crate) children: Vec<usize>,
     pub(crate) stores: BTreeSet<usize>,
-    /// Set if the node is punctuated when the watermark advances. Holds the time in milliseconds by which the timestamps
-    /// of its results can trail the watermark.
+    /// Set if the node is punctuated when the watermark advances. Holds the time in milliseconds by which the
+    /// timestamps of its results can trail the watermark.
     pub(crate) watermark_delay_ms: Option<i64>,
 }
 
