@@ -208,6 +208,8 @@ impl Shell {
         let (id, application) =
             (format!("{}_{name}_{}", query.kind, self.started_query_count), format!("sql-{}", to_file_name(&query.id)));
         let message = format!("writing {name} to topic {topic} until this process exits");
+        let (query, application) =
+            sql_server::partition_standalone_query(&self.session.client, &query, &application).await?;
         if let Some(queries) = &mut self.queries {
             queries.start(&id, &application, query, false).await;
         }

@@ -176,6 +176,11 @@ fn literal_value(argument: &Expr) -> Option<&Value> {
 }
 
 impl AggregateCall {
+    /// Returns whether the result depends on the order in which rows are added.
+    pub(crate) fn depends_on_order(&self) -> bool {
+        matches!(self.kind, AggregateKind::Collect { .. } | AggregateKind::Earliest | AggregateKind::Latest)
+    }
+
     /// Describes the function and its argument types, which determine the layout of its state.
     pub(crate) fn describe(&self) -> String {
         let name =

@@ -52,6 +52,7 @@ pub use error::FormatError;
 pub use error::{ErrorWithStatementText, SqlError};
 pub use formats::{Format, SchemaLookup, SchemaToRegister, TestRegistry};
 pub use infer::SampleRecord;
+pub use planner::build::Partitioning;
 pub use planner::catalog::{Catalog, InsertedRecord, ListingKind, StatementOutcome, is_change, split_statements};
 pub use planner::local::{LocalQueryRunner, SourceRecord};
 pub use planner::query::{PersistentQuery, ResultUpdate, TransientQuery};

@@ -244,7 +244,8 @@ impl Source {
     }
 
     /// Returns the number of key columns, which come first in the row.
-    pub(crate) fn key_column_count(&self) -> usize {
+    #[must_use]
+    pub fn key_column_count(&self) -> usize {
         self.key.columns.len()
     }
 }

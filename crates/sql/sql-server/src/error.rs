@@ -13,7 +13,7 @@ pub enum Error {
     Client(#[from] client::Error),
     /// A persistent query failed.
     #[error(transparent)]
-    Streams(#[from] streams::Error),
+    Streams(streams::Error),
     /// The user lacks a permission.
     #[error("{0}")]
     Forbidden(String),
@@ -28,6 +28,18 @@ pub enum Error {
 impl Error {
     pub(crate) fn other(sentence: impl ToString) -> Error {
         Error::Other(sentence.to_string())
+    }
+}
+
+impl From<streams::Error> for Error {
+    fn from(error: streams::Error) -> Error {
+        match error {
+            streams::Error::Partitioning { problem, .. } => Error::Other(format!(
+                "{problem}; DROP the query's stream or table (or TERMINATE an INSERT INTO query) and create it again, \
+                 so that it repartitions its input"
+            )),
+            error => Error::Streams(error),
+        }
     }
 }
 

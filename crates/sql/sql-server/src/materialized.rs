@@ -53,9 +53,10 @@ impl MaterializedTables {
         let (ready, new_sender) = {
             let mut known = self.tables.lock();
             match known.get(&name) {
-                Some(ready) => (ready.clone(), None),
+                // A closed channel means that the copy is no longer updated, so it is created again.
+                Some(ready) if ready.has_changed().is_ok() => (ready.clone(), None),
                 None if known.len() >= MAX_MATERIALIZED_TABLES => return Ok(None),
-                None => {
+                _ => {
                     let (sender, ready) = watch::channel(None);
                     known.insert(name.clone(), ready.clone());
                     (ready, Some(sender))
@@ -88,7 +89,8 @@ impl MaterializedTables {
     }
 }
 
-/// Loads a table into a local copy, and keeps the copy up to date until nothing references it.
+/// Loads a table into a local copy, and keeps the copy up to date until nothing references it or partitions
+/// are added to its topic.
 async fn materialize(
     state_dir: SharedStateDir,
     table: Arc<Source>,
@@ -118,6 +120,7 @@ async fn materialize(
     tokio::select! {
         () = follow => {}
         () = ready.closed() => {}
+        () = copy.wait_for_added_partitions(&client) => {}
         _ = stopped.wait_for(|stopped| *stopped) => return,
     }
     drop(copy);

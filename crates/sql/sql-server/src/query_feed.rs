@@ -18,6 +18,9 @@ use types::Timestamp;
 /// Number of recent records per partition that are sampled to infer a topic's columns.
 const SAMPLES_PER_PARTITION: i64 = 50;
 
+/// How often a push query with windows checks for idle partitions while no records arrive.
+const WATERMARK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Receives the rows of a transient query.
 pub trait RowSink {
     /// Accepts a row.
@@ -127,7 +130,7 @@ impl<'a> TransientQueryFeed<'a> {
         query: &'a Arc<TransientQuery>,
         starts_late: bool,
     ) -> Result<TransientQueryFeed<'a>, Error> {
-        let local = LocalQueryRunner::new(query).map_err(Error::other)?;
+        let mut local = LocalQueryRunner::new(query).map_err(Error::other)?;
         // Read only committed records, because persistent queries write their results in transactions that may be
         // aborted.
         let isolation = Isolation::ReadCommitted;
@@ -159,6 +162,8 @@ impl<'a> TransientQueryFeed<'a> {
             }
         }
         let (group, merges_by_timestamp) = (PartitionGroup::default(), topics.len() > 1);
+        let read = partitions.iter().map(|state| (state.topic, state.partition));
+        local.track_event_time(read, crate::time::now_millis);
         Ok(TransientQueryFeed {
             query,
             consumer,
@@ -180,15 +185,12 @@ impl<'a> TransientQueryFeed<'a> {
         while !(self.consumer.is_idle() || is_immediate && rows.row_count() >= limit) {
             let silence_max =
                 if self.query.is_push { timeouts.push_idle_timeout } else { Some(timeouts.stall_timeout) };
-            let polled = match silence_max {
-                Some(max) => match self.consumer.poll_with_timeout(max).await {
-                    Ok(polled) => polled?,
-                    Err(_) if self.query.is_push => break,
-                    Err(_) => {
-                        return Err(Error::other(format!("timed out: no records received for {} s", max.as_secs())));
-                    }
-                },
-                None => self.consumer.poll().await?,
+            let Some(polled) = self.poll(silence_max).await? else {
+                if self.query.is_push {
+                    break;
+                }
+                let seconds = timeouts.stall_timeout.as_secs();
+                return Err(Error::other(format!("timed out: no records received for {seconds} s")));
             };
             for records in &polled {
                 self.process_records(records)?;
@@ -264,6 +266,42 @@ impl<'a> TransientQueryFeed<'a> {
         failed.map_or(Ok(()), |error| Err(Error::other(error)))
     }
 
+    /// Waits for records, and meanwhile closes the windows that only idle partitions keep open. Returns no records if
+    /// that produces results first, and `None` if nothing arrives within `timeout`.
+    async fn poll(&mut self, mut timeout: Option<Duration>) -> Result<Option<Vec<PartitionRecords>>, Error> {
+        let known_results = self.results.len();
+        while self.local.has_watermark() && timeout.is_none_or(|timeout| timeout > WATERMARK_INTERVAL) {
+            if let Ok(polled) = self.consumer.poll_with_timeout(WATERMARK_INTERVAL).await {
+                return Ok(Some(polled?));
+            }
+            self.advance_watermark()?;
+            if self.results.len() > known_results {
+                return Ok(Some(Vec::new()));
+            }
+            timeout = timeout.map(|timeout| timeout - WATERMARK_INTERVAL);
+        }
+        match timeout {
+            Some(timeout) => Ok(self.consumer.poll_with_timeout(timeout).await.ok().transpose()?),
+            None => Ok(Some(self.consumer.poll().await?)),
+        }
+    }
+
+    /// Closes the windows that all partitions have passed.
+    fn advance_watermark(&mut self) -> Result<(), Error> {
+        if !self.local.has_watermark() {
+            return Ok(());
+        }
+        let mut caught_up = std::collections::BTreeSet::new();
+        for ((topic, partition), &number) in &self.partition_indexes {
+            let (state, end) = (&self.partitions[number], self.consumer.end(topic, *partition));
+            if state.is_at_end && state.buffered_count == 0 && self.consumer.position(topic, *partition) >= end {
+                caught_up.insert((state.topic, *partition));
+            }
+        }
+        let (is_caught_up, found) = (|topic, partition| caught_up.contains(&(topic, partition)), &mut self.results);
+        self.local.advance_watermark(is_caught_up, &mut |result| found.push(result)).map_err(Error::other)
+    }
+
     /// Processes buffered records in timestamp order. Stops early if some partition could still deliver a record that
     /// is older than the next buffered record.
     fn process_in_time_order(&mut self) -> Result<(), Error> {
@@ -277,7 +315,7 @@ impl<'a> TransientQueryFeed<'a> {
             let found = &mut self.results;
             self.local.process_event(state.topic, &event, &mut |result| found.push(result)).map_err(Error::other)?;
         }
-        Ok(())
+        self.advance_watermark()
     }
 }
 

@@ -201,6 +201,7 @@ impl QueryRunner {
             ..self.options.clone()
         };
         options.replication_factor = query.into.topic_settings.replicas.or(options.replication_factor);
+        options.accepts_future_timestamps = true;
         let desired_state =
             watch::Sender::new(if is_paused { DesiredQueryState::Pause } else { DesiredQueryState::Run });
         let (state, states) = watch::channel(if is_paused { QueryState::Paused } else { QueryState::Running });

@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::permissions::User;
 use crate::time::now_millis;
 use serde::{Deserialize, Serialize};
-use sql_planner::{Catalog, PersistentQuery, SchemaLookup, StatementOutcome};
+use sql_planner::{Catalog, Partitioning, PersistentQuery, SchemaLookup, StatementOutcome};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -56,6 +56,9 @@ pub struct StoredQuery {
     settings: BTreeMap<String, String>,
     /// A description of the query's topology and state stores. See [`PersistentQuery::describe_state_layout`].
     layout: String,
+    /// Whether the query repartitions its sources. Absent if it was created by a version that did not track event time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    repartitions: Option<bool>,
 }
 
 /// The ID, application ID and author of a new query.
@@ -98,6 +101,11 @@ impl StoredQuery {
             declarations,
             settings: catalog.settings().clone(),
             layout: query.describe_state_layout().map_err(Error::other)?,
+            repartitions: match query.partitioning() {
+                Partitioning::Assumed => None,
+                Partitioning::SinglePartition => Some(false),
+                Partitioning::Repartitioned => Some(true),
+            },
         })
     }
 
@@ -116,6 +124,7 @@ impl StoredQuery {
         let StatementOutcome::StartPersistentQuery(query) = catalog.restore(&self.statement)? else {
             return Err(Error::other(format!("the statement of {} is not a persistent query", self.id)));
         };
+        let query = Arc::new(query.with_partitioning(self.partitioning()));
         if query.describe_state_layout().map_err(Error::other)? != self.layout {
             return Err(Error::other(format!(
                 "the state of {} is incompatible with this version; run it with the version that started it, or DROP \
@@ -129,6 +138,15 @@ impl StoredQuery {
     /// Returns whether dead-letter records contain the original records, or `None` if the author did not specify it.
     pub(crate) fn copies_dead_letters(&self) -> Option<bool> {
         self.settings.get(COPY_DEAD_LETTERS)?.parse().ok()
+    }
+
+    /// Returns the partitioning that the query was created with.
+    pub(crate) fn partitioning(&self) -> Partitioning {
+        match self.repartitions {
+            None => Partitioning::Assumed,
+            Some(false) => Partitioning::SinglePartition,
+            Some(true) => Partitioning::Repartitioned,
+        }
     }
 
     /// Returns a copy with the paused flag set to `is_paused`.
@@ -316,6 +334,7 @@ mod tests {
             NewQueryIdentity { id: "CTAS_BUSY_1".to_owned(), application: "sql-busy".to_owned(), author: None };
         let stored =
             StoredQuery::new(beginning, statement, &query, &catalog).expect("the query definition should be created");
+        let original = catalog.clone();
         records.extend(changes.into_iter().chain([stored.to_record()]));
         records.extend(run(&mut catalog, "ALTER STREAM rides ADD COLUMN more INT").0);
         records.extend(run(&mut catalog, "DROP TYPE p").0);
@@ -329,6 +348,15 @@ mod tests {
             again.describe_state_layout().expect("the topology should build"),
             query.describe_state_layout().expect("the topology should build")
         );
+        // A query without a partitioning is stored as it was by earlier versions, and others keep theirs.
+        assert!(!stored.to_record().1.expect("the record should have a value").contains("repartitions"));
+        let identity = NewQueryIdentity { id: "CTAS_BUSY_2".to_owned(), application: String::new(), author: None };
+        let moved = query.with_partitioning(sql_planner::Partitioning::Repartitioned);
+        let (key, value) =
+            StoredQuery::new(identity, statement, &moved, &original).expect("the query should be stored").to_record();
+        state.apply(key.as_bytes(), value.as_deref().map(str::as_bytes));
+        let again = state.queries["CTAS_BUSY_2"].plan(&schemas).expect("the stored query should be planned again");
+        assert_eq!(again.partitioning(), moved.partitioning());
         let other = StoredQuery { layout: String::new(), ..stored };
         assert!(
             other

@@ -52,6 +52,9 @@ impl TopicPreparer<'_> {
         if let Some(missing) = sources.iter().find(|name| !metadata.topics.contains_key(*name)) {
             return Err(Error::other(format!("source topic {missing} does not exist; create it first")));
         }
+        if metadata.topics.contains_key(&query.into.topic) {
+            crate::partitioning::check_result_is_writable(self.client, query).await?;
+        }
         let is_insert = query.kind == "INSERTQUERY";
         if !is_insert || !metadata.topics.contains_key(&query.into.topic) {
             self.ensure_topic(&metadata, &query.into, max_topic_settings(&metadata, &sources)).await?;

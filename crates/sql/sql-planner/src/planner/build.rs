@@ -21,8 +21,11 @@ use streams_dsl::{
 };
 use types::Timestamp;
 
+mod partitioning;
 mod subqueries;
 mod unions;
+
+pub use partitioning::Partitioning;
 
 /// A serialized key.
 pub(crate) type SerializedKey = Vec<u8>;
@@ -95,11 +98,31 @@ struct PlanTopologyBuilder<'a> {
     stores: u32,
     /// Whether the relation being built is a direct or indirect input of a join.
     is_inside_join: bool,
+    partitioning: Partitioning,
+    /// Whether a stream-stream join has been built.
+    has_stream_join: bool,
 }
 
 /// Adds the processors for a query plan to the topology, and passes the query's results to the sink `end`.
-pub(crate) fn add_plan_to_topology(topology: &StreamsBuilder, plan: &Plan, end: impl ResultSink) {
-    match (PlanTopologyBuilder { topology, stores: 0, is_inside_join: false }).build_plan(plan) {
+pub(crate) fn add_plan_to_topology(
+    topology: &StreamsBuilder,
+    plan: &Plan,
+    partitioning: Partitioning,
+    end: impl ResultSink,
+) {
+    if partitioning != Partitioning::Assumed {
+        let topics = plan.relation.topics().into_iter();
+        topology.track_event_time(topics.filter(|topic| !plan.relation.is_triggered_by_topic(topic)).collect());
+    }
+    match (PlanTopologyBuilder {
+        topology,
+        stores: 0,
+        is_inside_join: false,
+        partitioning,
+        has_stream_join: false,
+    })
+    .build_plan(plan)
+    {
         ResultRows::StreamOrTable(StreamOrTable::Events(events)) => end.consume(&events),
         ResultRows::StreamOrTable(StreamOrTable::Rows(rows)) => end.consume(&rows.to_stream()),
         ResultRows::Windows(rows) => end.consume(&rows.to_stream()),
@@ -176,9 +199,13 @@ impl PlanTopologyBuilder<'_> {
             }
             flow => flow,
         };
-        match &plan.group {
-            Some(group) => self.build_group_by(flow, plan, group),
-            None => ResultRows::StreamOrTable(flow),
+        match (&plan.group, flow) {
+            (Some(group), StreamOrTable::Events(events)) => {
+                let events = self.partition_group_input(events, group);
+                self.build_group_by(StreamOrTable::Events(events), plan, group)
+            }
+            (Some(group), rows) => self.build_group_by(rows, plan, group),
+            (None, flow) => ResultRows::StreamOrTable(flow),
         }
     }
 
@@ -231,7 +258,8 @@ impl PlanTopologyBuilder<'_> {
             events = events.select_key(|key, _| key.cloned());
         }
         if source.is_table {
-            StreamOrTable::Rows(events.to_table(self.next_store_name("rows")))
+            let updates = self.partition_in_order(events, streams_dsl::Precedence::Table);
+            StreamOrTable::Rows(updates.to_table(self.next_store_name("rows")))
         } else {
             StreamOrTable::Events(events)
         }
@@ -267,8 +295,16 @@ impl PlanTopologyBuilder<'_> {
         StreamOrTable::Rows(newest.filter(move |_, row| row.0.get(time).is_some_and(|time| !time.is_null())))
     }
 
-    /// Builds one side of a join, rekeyed by the join key if necessary.
+    /// Builds one side of a join, partitioned by the join key.
     fn build_join_side(&mut self, join: &JoinedRelation, side: usize) -> StreamOrTable {
+        match self.build_keyed_join_side(join, side) {
+            StreamOrTable::Events(events) => StreamOrTable::Events(self.partition_join_side(events, join)),
+            rows @ StreamOrTable::Rows(_) => rows,
+        }
+    }
+
+    /// Builds one side of a join, rekeyed by the join key if necessary.
+    fn build_keyed_join_side(&mut self, join: &JoinedRelation, side: usize) -> StreamOrTable {
         let relation = if side == 0 { &join.left } else { &join.right };
         let flow = self.build_relation(relation);
         if !join.needs_rekey[side] {

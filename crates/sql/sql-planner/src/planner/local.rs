@@ -8,6 +8,8 @@ use std::sync::Arc;
 use streams_dsl::{GlobalStores, Headers, InputRecord, Invalid, MemoryStore, StateStore, Task, TaskError, Topology};
 use types::{Offset, PartitionId, Timestamp};
 
+mod event_time;
+
 /// An input record read from a topic.
 #[derive(Clone, Copy, Debug)]
 pub struct SourceRecord<'a> {
@@ -49,6 +51,7 @@ pub struct LocalQueryRunner {
     global_stores: GlobalStores,
     in_transit: VecDeque<InTransitRecord>,
     uncommitted_count: u32,
+    event_time: Option<event_time::EventTime>,
 }
 
 /// Number of records between state store commits.
@@ -76,7 +79,16 @@ impl LocalQueryRunner {
         }
         let global_stores = GlobalStores::new(&topology, open);
         let (query, in_transit) = (query.clone(), VecDeque::new());
-        Ok(LocalQueryRunner { query, topology, tasks, task_by_topic, global_stores, in_transit, uncommitted_count: 0 })
+        Ok(LocalQueryRunner {
+            query,
+            topology,
+            tasks,
+            task_by_topic,
+            global_stores,
+            in_transit,
+            uncommitted_count: 0,
+            event_time: None,
+        })
     }
 
     /// Returns the index of a topic, for [`LocalQueryRunner::process_event`].
@@ -101,6 +113,7 @@ impl LocalQueryRunner {
         // Records in Kafka's oldest message format have no timestamp.
         let timestamp = Timestamp(event.timestamp.max(0));
         self.process(topic, InputRecord { offset, timestamp, key, value, headers }, found)?;
+        self.observe_event_time(topic, event.partition);
         self.uncommitted_count += 1;
         if self.uncommitted_count == COMMIT_INTERVAL_RECORDS {
             self.commit();
@@ -115,9 +128,10 @@ impl LocalQueryRunner {
         found: &mut impl FnMut(ResultUpdate),
     ) -> Result<(), TaskError> {
         let Some(id) = self.task_by_topic.get(topic).copied().flatten() else { return Ok(()) };
+        let now = self.wall_clock();
         let (task, counters) = (&mut self.tasks[id], &self.query.plan.skipped_record_count);
         task.output().set_size_limit(Some(crate::limits::PUSH_RESULTS_BYTES_MAX));
-        let run = || task.process(&self.global_stores, topic, incoming, Timestamp(0));
+        let run = || task.process(&self.global_stores, topic, incoming, now);
         match crate::skipped::count_failed_expressions(counters, run) {
             Err(TaskError::Record(_)) => counters.add(streams_dsl::SkipReason::Unreadable, 1),
             outcome => outcome?,

@@ -5,7 +5,9 @@ use crate::ast::{ExpressionKind as Written, Select};
 use crate::error::SqlError;
 use crate::expr::Expr;
 use crate::formats::SerdeLayout;
-use crate::planner::build::{MaybeWindowedKey, ResultSink, SerializedKey, add_plan_to_topology, append_window};
+use crate::planner::build::{
+    MaybeWindowedKey, Partitioning, ResultSink, SerializedKey, add_plan_to_topology, append_window,
+};
 use crate::planner::catalog::Catalog;
 use crate::planner::plan::{Plan, empty_row};
 use crate::planner::reader::{KeyRowDecoder, extract_timestamp, split_window_suffix};
@@ -21,7 +23,7 @@ use types::Timestamp;
 type StreamsTaskError = streams_dsl::TaskError;
 
 /// A persistent query, which continuously writes its results to a topic.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct PersistentQuery {
     /// The query ID, which is stable across restarts. It consists of the name of the output stream or table, followed
     /// by a hash. The hash covers the statement and its input types, so that a query never reuses state created by a
@@ -29,7 +31,8 @@ pub struct PersistentQuery {
     pub id: String,
     /// The statement kind: `CSAS` creates a stream, `CTAS` creates a table, and `INSERTQUERY` inserts into a stream.
     pub kind: &'static str,
-    pub(crate) plan: Plan,
+    pub(crate) plan: Arc<Plan>,
+    partitioning: Partitioning,
     /// The output stream or table.
     pub into: Arc<Source>,
     pub(crate) writer: ResultWriter,
@@ -48,7 +51,21 @@ impl PersistentQuery {
         let hash = bytes
             .iter()
             .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3));
-        PersistentQuery { id: format!("{}-{hash:016x}", into.name), kind, plan, into, writer }
+        let (plan, partitioning) = (Arc::new(plan), Partitioning::Assumed);
+        PersistentQuery { id: format!("{}-{hash:016x}", into.name), kind, plan, partitioning, into, writer }
+    }
+
+    /// Returns this query with a topology for `partitioning`. The planner does not know the partition counts of topics,
+    /// so it creates every query with [`Partitioning::Assumed`].
+    #[must_use]
+    pub fn with_partitioning(&self, partitioning: Partitioning) -> PersistentQuery {
+        PersistentQuery { partitioning, ..self.clone() }
+    }
+
+    /// Returns the assumptions that the topology makes about the partitions of the sources.
+    #[must_use]
+    pub fn partitioning(&self) -> Partitioning {
+        self.partitioning
     }
 
     /// Returns the input topics.
@@ -95,6 +112,7 @@ impl PersistentQuery {
         add_plan_to_topology(
             builder,
             &self.plan,
+            self.partitioning,
             TopicSink { writer: self.writer.clone(), topic: self.into.topic.clone() },
         );
     }
@@ -370,6 +388,8 @@ impl TransientQuery {
             add_plan_to_topology(
                 builder,
                 &self.plan,
+                // One task reads all partitions of a topic.
+                Partitioning::SinglePartition,
                 QueryResultSink {
                     columns,
                     keys,

@@ -2,6 +2,7 @@
 
 use super::{ApplyChangeError, CommandTopic};
 use crate::error::Error;
+use crate::partitioning::{check_internal_topic_names, choose_partitioning};
 use crate::permissions::{Permissions, User};
 use crate::query_runner::query_not_found;
 use crate::registry::SchemaRegistrar;
@@ -61,6 +62,7 @@ impl CommandTopic {
                 },
             }
         };
+        let outcome = self.with_partitioning(stored, outcome).await?;
         let records = catalog_diff_records(&before, &catalog);
         let mut changed = records.iter().filter_map(|(key, _)| key.strip_prefix("source/"));
         if let Some(name) = changed.find(|name| hidden.contains(*name)) {
@@ -99,6 +101,22 @@ impl CommandTopic {
         Ok(decision)
     }
 
+    /// Sets the partitioning if `outcome` starts a query. A query that replaces another one takes over its state, and
+    /// therefore its partitioning.
+    async fn with_partitioning(
+        &self,
+        stored: &StoredState,
+        outcome: StatementOutcome,
+    ) -> Result<StatementOutcome, Error> {
+        let StatementOutcome::StartPersistentQuery(query) = &outcome else { return Ok(outcome) };
+        let replaced = stored.queries.values().find(|old| old.creates_output(&query.into.name));
+        let partitioning = match replaced.filter(|_| is_create_as_select(query)) {
+            Some(old) => old.partitioning(),
+            None => choose_partitioning(self.log.client(), query).await?,
+        };
+        Ok(StatementOutcome::StartPersistentQuery(Arc::new(query.with_partitioning(partitioning))))
+    }
+
     /// Computes the records that start a persistent query or replace an existing one.
     fn plan_query_start(
         &self,
@@ -122,6 +140,7 @@ impl CommandTopic {
             }
             beginning = NewQueryIdentity { id: old.id.clone(), application: old.application.clone(), ..beginning };
         }
+        check_internal_topic_names(query, &beginning.application)?;
         let new_query = StoredQuery::new(beginning, statement, query, catalog)?;
         records.push(new_query.to_record());
         let action = if is_create_as_select(query) { "create" } else { "insert" };

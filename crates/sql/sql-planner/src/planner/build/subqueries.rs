@@ -3,6 +3,7 @@
 use super::{PlanTopologyBuilder, RowStream, RowTable, SerializedKey, StreamOrTable, eval_key};
 use crate::planner::relation::{Subquery, SubqueryLookup};
 use crate::value::{Row, Value};
+use streams_dsl::Precedence;
 
 impl PlanTopologyBuilder<'_> {
     /// Builds the lookup for a subquery in an expression. Returns the rows of the outer query, with their keys
@@ -16,12 +17,12 @@ impl PlanTopologyBuilder<'_> {
             SubqueryLookup::Contains { value, key, .. } => {
                 let (key, by) = (key.clone(), [value.clone()]);
                 let is_found = |found: Option<&Row>| Value::Boolean(found.is_some());
-                append_lookup_column(outer, &table, width, move |row| eval_key(&key, &by, &row.0), is_found)
+                append_lookup_column(self, outer, &table, width, move |row| eval_key(&key, &by, &row.0), is_found)
             }
             SubqueryLookup::Scalar { key, default } => {
                 let (key, default) = (key.clone(), default.clone());
                 let value = move |found: Option<&Row>| found.map_or(&default, |row| &row.0[0]).clone();
-                append_lookup_column(outer, &table, width, move |_| Some(key.clone()), value)
+                append_lookup_column(self, outer, &table, width, move |_| Some(key.clone()), value)
             }
         }
     }
@@ -43,6 +44,7 @@ impl PlanTopologyBuilder<'_> {
 /// matching row. Before that, each row is padded to `width` columns, because rows are empty if the query uses none of
 /// their columns.
 fn append_lookup_column(
+    builder: &mut PlanTopologyBuilder<'_>,
     outer: StreamOrTable,
     table: &RowTable,
     width: usize,
@@ -60,10 +62,8 @@ fn append_lookup_column(
         }
         StreamOrTable::Events(events) => {
             let joined = move |row: &Row, found: Option<&Row>| Some(append_column(row, width + 1, column(found)));
-            StreamOrTable::Events(restore_original_key(
-                &rekey_by_lookup_key(&events, width, probe).left_join_table(table, joined),
-                width,
-            ))
+            let probes = builder.partition_in_order(rekey_by_lookup_key(&events, width, probe), Precedence::Stream);
+            StreamOrTable::Events(restore_original_key(&probes.left_join_table(table, joined), width))
         }
     }
 }
