@@ -44,8 +44,8 @@ pub(crate) struct Aggregate {
     pub(crate) overload_signatures: &'static str,
     pub(crate) description: &'static str,
     kind: AggregateKind,
-    /// Whether the aggregate can undo the contribution of a row that was updated or deleted. Required for aggregating a
-    /// table.
+    /// Whether the aggregate can undo the contribution of a row that was updated or deleted, if necessary with a
+    /// [`ValueIndex`]. Required for aggregating a table.
     pub(crate) can_retract: bool,
 }
 
@@ -92,8 +92,8 @@ pub(crate) static ALL_AGGREGATES: &[Aggregate] = &[
         AggregateKind::Correlation,
         true,
     ),
-    define_aggregate("MIN", "T -> T", "the smallest value", AggregateKind::Min, false),
-    define_aggregate("MAX", "T -> T", "the largest value", AggregateKind::Max, false),
+    define_aggregate("MIN", "T -> T", "the smallest value", AggregateKind::Min, true),
+    define_aggregate("MAX", "T -> T", "the largest value", AggregateKind::Max, true),
     define_aggregate("ATTR", "T -> T", "the common value, if all values are equal", AggregateKind::CommonValue, true),
     define_aggregate(
         "COLLECT_LIST",
@@ -167,6 +167,14 @@ pub(crate) struct AggregateCall {
     pub(crate) input_type: Type,
 }
 
+/// The purpose of an index of a group's values, which is stored apart from the group's state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ValueIndex {
+    Distinct,
+    Min,
+    Max,
+}
+
 /// Returns the value of a literal argument.
 fn literal_value(argument: &Expr) -> Option<&Value> {
     match &argument.kind {
@@ -183,11 +191,38 @@ impl AggregateCall {
 
     /// Describes the function and its argument types, which determine the layout of its state.
     pub(crate) fn describe(&self) -> String {
-        let name =
-            ALL_AGGREGATES.iter().find(|aggregate| aggregate.kind == self.kind).map_or("", |aggregate| aggregate.name);
+        let name = self.name();
         let arguments: Vec<String> = self.arguments.iter().map(|argument| argument.ty.to_string()).collect();
         let limit = self.limit.map(|limit| format!(" of {limit}")).unwrap_or_default();
         format!("{name}({}){limit}", arguments.join(", "))
+    }
+
+    fn name(&self) -> &'static str {
+        ALL_AGGREGATES.iter().find(|aggregate| aggregate.kind == self.kind).map_or("", |aggregate| aggregate.name)
+    }
+
+    /// Formats the call for `EXPLAIN`. `columns` holds the name of each input column.
+    pub(crate) fn to_sql(&self, columns: &[String]) -> String {
+        let arguments = Expr::list_to_sql(&self.arguments, columns);
+        format!("{}({})", self.name(), if arguments.is_empty() { "*" } else { arguments.as_str() })
+    }
+
+    /// Returns the index that the aggregate needs to process a row without reading all values of its group.
+    pub(crate) fn value_index(&self, is_table: bool) -> Option<ValueIndex> {
+        match self.kind {
+            AggregateKind::CountDistinct => Some(ValueIndex::Distinct),
+            AggregateKind::Min if is_table => Some(ValueIndex::Min),
+            AggregateKind::Max if is_table => Some(ValueIndex::Max),
+            _ => None,
+        }
+    }
+
+    /// Returns the call that runs behind a value index, where the evaluated arguments start at the column `first`.
+    /// `COUNT_DISTINCT` becomes `COUNT`, because the index passes on each value only once.
+    pub(crate) fn reading_columns_from(&self, first: usize) -> AggregateCall {
+        let kind = if self.kind == AggregateKind::CountDistinct { AggregateKind::Count } else { self.kind };
+        let arguments = (first..).zip(&self.arguments).map(|(at, one)| Expr::column(at, one.ty.clone())).collect();
+        AggregateCall { kind, arguments, ..self.clone() }
     }
 
     /// Validates the arguments and infers the result type. `limits` returns the configured maximum array length for a

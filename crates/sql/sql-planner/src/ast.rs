@@ -15,6 +15,22 @@ pub(crate) struct Expression {
     pub(crate) kind: ExpressionKind,
 }
 
+/// The `OVER` clause of `ROW_NUMBER`.
+#[derive(Clone, Debug)]
+pub(crate) struct RowNumber {
+    pub(crate) partition_by: Vec<Expression>,
+    pub(crate) order_by: Vec<(Expression, SortKey)>,
+    /// The highest row number that the outer query keeps. The planner sets it.
+    pub(crate) max_rank: Option<i64>,
+}
+
+/// The order of one `ORDER BY` item in `OVER`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SortKey {
+    pub(crate) is_descending: bool,
+    pub(crate) nulls_first: bool,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BinaryOp {
     Or,
@@ -44,6 +60,15 @@ pub(crate) enum ExpressionKind {
     Decimal(Decimal),
     Double(f64),
     Text(String),
+    /// A literal that starts with its type, such as `DATE '2026-01-31'`.
+    TypedLiteral(String, TypeName),
+    /// An `INTERVAL` literal. A day is always 24 hours, because the time zone is UTC.
+    Interval {
+        months: i64,
+        millis: i64,
+    },
+    /// `ROW_NUMBER() OVER (..)`. The planner moves its expressions to the select list, so traversals skip them.
+    RowNumber(Box<RowNumber>),
     Column {
         table: Option<String>,
         name: String,
@@ -237,6 +262,8 @@ pub(crate) struct CreateHeader {
     pub(crate) or_replace: bool,
     pub(crate) if_not_exists: bool,
     pub(crate) read_only: bool,
+    /// Whether the statement has `MATERIALIZED`. With `AS SELECT`, the planner then derives `is_table` from the query.
+    pub(crate) is_view: bool,
     pub(crate) settings: Vec<WithOption>,
 }
 
@@ -272,6 +299,11 @@ pub(crate) enum Statement {
     Drop {
         name: Identifier,
         is_table: bool,
+        if_exists: bool,
+        delete_topic: bool,
+    },
+    DropView {
+        name: Identifier,
         if_exists: bool,
         delete_topic: bool,
     },

@@ -7,7 +7,7 @@ use crate::error::{Result, error_at};
 use crate::expr::{ArithmeticOp, Clock, ComparisonOp, Expr, ExprKind};
 use crate::functions;
 use crate::limits::{EXPRESSION_SIZE_MAX, check_type};
-use crate::names::TypeName;
+use crate::names::{TypeName, stored_name};
 use crate::types::{Type, decimal};
 use crate::value::Value;
 use std::collections::BTreeMap;
@@ -153,6 +153,11 @@ impl<'a> Compiler<'a> {
         }
         let at = written.pos;
         let (kind, ty) = match &written.kind {
+            Written::Column { table: Some(parent), name } if self.names_struct(parent) => {
+                self.compile_dotted_field(at, parent, name)?
+            }
+            Written::Interval { .. } => return error_at(at, standard::MISPLACED_INTERVAL),
+            Written::RowNumber(_) => return error_at(at, standard::MISPLACED_ROW_NUMBER),
             Written::Column { table, name } => return self.compile_column(at, table.as_deref(), name),
             Written::Call { name, arguments, has_star_argument } => {
                 return self.compile_call(at, name, arguments, *has_star_argument);
@@ -187,6 +192,9 @@ impl<'a> Compiler<'a> {
             Written::Case { operand, when_clauses, else_result } => {
                 self.compile_case(at, operand, when_clauses, else_result)?
             }
+            Written::TypedLiteral(text, ty) => {
+                return self.parse_string_literal(at, text, &Type::resolve(ty, self.types)?);
+            }
             Written::Cast(a, to) => return self.compile_cast(at, a, to),
             Written::Index(a, index) => self.compile_subscript(at, a, index)?,
             Written::Field(a, name) => self.compile_field_access(at, a, name)?,
@@ -212,6 +220,11 @@ impl<'a> Compiler<'a> {
 
     /// Resolves a column name to its index.
     pub(crate) fn resolve_column_index(&self, at: usize, table: Option<&str>, name: &str) -> Result<usize> {
+        let table = table.map(|table| stored_name(table, |table| self.columns.iter().any(|one| one.table == table)));
+        let table = table.as_deref();
+        let is_in_source = |column: &Column| table.is_none_or(|table| column.table == table);
+        let name = stored_name(name, |name| self.columns.iter().any(|one| one.name == name && is_in_source(one)));
+        let name = &*name;
         let is_match = |column: &&Column| column.name == name && table.is_none_or(|table| column.table == table);
         let mut found = self.columns.iter().enumerate().filter(|(_, column)| is_match(column));
         match (found.next(), found.next()) {
@@ -331,6 +344,9 @@ impl<'a> Compiler<'a> {
     }
 
     fn compile_arithmetic(&mut self, at: usize, operator: BinaryOp, a: &Expression, b: &Expression) -> Result<Expr> {
+        if matches!(a.kind, Written::Interval { .. }) || matches!(b.kind, Written::Interval { .. }) {
+            return self.compile_interval_arithmetic(at, operator, a, b);
+        }
         let (a, b) = (self.compile(a)?, self.compile(b)?);
         let is_joined = matches!(operator, BinaryOp::Add | BinaryOp::Concat);
         if is_joined && a.ty == b.ty && matches!(a.ty, Type::String | Type::Bytes) {
@@ -461,11 +477,20 @@ impl<'a> Compiler<'a> {
             return self.compile_higher_order(at, name, walk, arguments);
         }
         if crate::aggregates::find_aggregate(name).is_some() {
-            return error_at(
-                at,
-                format!("aggregate function {name} is allowed only in SELECT or HAVING, with GROUP BY"),
-            );
+            return error_at(at, format!("aggregate function {name} is allowed only in SELECT or HAVING"));
         }
+        match (name, arguments, functions::find(name)) {
+            ("MOD", [a, b], _) => self.compile_arithmetic(at, BinaryOp::Remainder, a, b),
+            ("MOD", ..) => error_at(at, "MOD requires two numbers, as in MOD(a, 10)"),
+            ("ROW_NUMBER", ..) => error_at(at, standard::MISPLACED_ROW_NUMBER),
+            ("DATE_TRUNC" | "EXTRACT" | "DATE_PART", _, Some(function)) => {
+                self.compile_calendar_call(at, function, arguments)
+            }
+            _ => self.compile_function_call(at, name, arguments, star),
+        }
+    }
+
+    fn compile_function_call(&mut self, at: usize, name: &str, arguments: &[Expression], star: bool) -> Result<Expr> {
         if let Some(ty) = functions::current_time_type(name, arguments.len()) {
             return Ok(Expr { kind: ExprKind::Now(self.clock), ty });
         }
@@ -526,6 +551,7 @@ impl<'a> Compiler<'a> {
 
 mod collections;
 mod lambdas;
+mod standard;
 
 /// Returns the result of a scalar subquery as a literal.
 fn scalar_subquery_literal(at: usize, values: &[Value], ty: &Type) -> Result<Expr> {

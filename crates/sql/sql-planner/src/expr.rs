@@ -1,6 +1,8 @@
 //! Compiled expressions, in which columns are indexes and all types are known.
 
+mod display;
 pub(crate) mod lambda;
+mod rewrite;
 
 use crate::cast::cast;
 use crate::decimal::Decimal;
@@ -77,6 +79,8 @@ pub(crate) enum ExprKind {
     Or(Box<Expr>, Box<Expr>),
     Not(Box<Expr>),
     IsNull(Box<Expr>),
+    /// A comparison, `IN` or `LIKE` that yields `NULL` instead of false if its result depends on a `NULL` operand.
+    ThreeValued(Box<Expr>),
     Arithmetic(ArithmeticOp, Box<Expr>, Box<Expr>),
     Negate(Box<Expr>),
     Concat(Box<Expr>, Box<Expr>),
@@ -122,6 +126,7 @@ macro_rules! visit_parts {
             }
             ExprKind::Not(a)
             | ExprKind::IsNull(a)
+            | ExprKind::ThreeValued(a)
             | ExprKind::Negate(a)
             | ExprKind::Cast(a)
             | ExprKind::Field(a, _)
@@ -257,6 +262,7 @@ impl Expr {
                 _ => Value::Null,
             },
             ExprKind::IsNull(a) => Value::Boolean(a.eval(scope).is_null()),
+            ExprKind::ThreeValued(test) => Value::from(rewrite::eval_three_valued(test, scope)),
             ExprKind::Arithmetic(operator, a, b) => {
                 eval_arithmetic(*operator, &a.eval(scope), &b.eval(scope), &self.ty)
                     .unwrap_or_else(|| scope.budget.fail())

@@ -6,6 +6,8 @@ use crate::error::{Result, error_at};
 use crate::lexer;
 use crate::parser::Parser;
 
+mod standard;
+
 /// Maximum height of an expression tree. In a chain of operators, each one adds a level.
 const MAX_EXPR_TREE_HEIGHT: u32 = 200;
 
@@ -213,6 +215,8 @@ impl Parser {
             } else if self.next_is_symbol("->") && *self.peek_nth(1) != lexer::TokenType::Symbol("*") {
                 self.advance();
                 ExpressionKind::Field(Box::new(value), self.parse_field_name()?)
+            } else if self.eat_symbol(".") {
+                ExpressionKind::Field(Box::new(value), self.parse_field_name()?)
             } else if self.eat_symbol("::") {
                 ExpressionKind::Cast(Box::new(value), self.type_name()?)
             } else {
@@ -302,11 +306,15 @@ impl Parser {
     fn parse_keyword_expr(&mut self, word: &str) -> Result<Option<ExpressionKind>> {
         let next = self.peek_nth(1).clone();
         let opens = |symbol| next == lexer::TokenType::Symbol(symbol);
+        let is_before_text = matches!(next, lexer::TokenType::Text(_));
         Ok(Some(match word {
             "NULL" | "TRUE" | "FALSE" => {
                 self.advance();
                 if word == "NULL" { ExpressionKind::Null } else { ExpressionKind::Boolean(word == "TRUE") }
             }
+            "DATE" | "TIME" | "TIMESTAMP" | "TIMESTAMPTZ" if is_before_text => self.parse_typed_literal(word)?,
+            "INTERVAL" if is_before_text => self.parse_interval()?,
+            "EXTRACT" if opens("(") => self.parse_extract()?,
             "CASE" => {
                 self.advance();
                 self.parse_case()?
@@ -372,7 +380,8 @@ impl Parser {
     fn parse_identifier_expr(&mut self) -> Result<ExpressionKind> {
         if *self.peek_nth(1) == lexer::TokenType::Symbol("(") {
             let name = self.parse_field_name()?;
-            return self.parse_call(name);
+            let call = self.parse_call(name)?;
+            return self.parse_call_suffix(call);
         }
         let name = self.parse_name("a value")?.text;
         if self.eat_symbol("=>") {

@@ -47,6 +47,7 @@ pub(crate) fn infer_source(
         topic: topic.to_owned(),
         topic_settings: crate::TopicSettings::default(),
         is_read_only: false,
+        is_view: false,
         columns: of_key.chain(value.columns.iter().map(declared(DeclaredColumnRole::Value))).collect(),
         key: with_schemas(key, KeyOrValue::Key),
         value: with_schemas(value, KeyOrValue::Value),

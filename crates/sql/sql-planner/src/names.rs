@@ -1,5 +1,19 @@
 //! Unresolved object and type names, as written in a statement.
 
+use std::borrow::Cow;
+
+/// Returns the stored spelling of a name. Unquoted names are stored in uppercase, but PostgreSQL clients quote them in
+/// lowercase. A lowercase name therefore falls back to uppercase if only that spelling `exists`.
+pub(crate) fn stored_name(written: &str, exists: impl Fn(&str) -> bool) -> Cow<'_, str> {
+    if !written.chars().any(char::is_uppercase) && !exists(written) {
+        let upper = written.to_uppercase();
+        if exists(&upper) {
+            return Cow::Owned(upper);
+        }
+    }
+    Cow::Borrowed(written)
+}
+
 /// An identifier and its byte offset in the statement.
 #[derive(Clone, Debug)]
 pub(crate) struct Identifier {

@@ -8,6 +8,8 @@ use crate::lexer::{Token, TokenType, tokenize};
 use crate::names::{Identifier, TypeName};
 use std::time::Duration;
 
+mod forms;
+
 /// Reserved words, which must be quoted to be used as identifiers.
 const RESERVED_WORDS: &[&str] = &[
     "SELECT",
@@ -262,11 +264,27 @@ impl Parser {
         if self.is_at_end() {
             return Ok(None);
         }
-        let statement = self.parse_statement()?;
-        if !self.eat_symbol(";") && *self.peek() != TokenType::End {
-            return self.expected_token_error("`;` or the end of the statement");
+        let start = self.next;
+        let parsed = match self.parse_statement() {
+            Ok(_) if !self.eat_symbol(";") && *self.peek() != TokenType::End => {
+                self.expected_token_error("`;` or the end of the statement")
+            }
+            parsed => parsed,
+        };
+        parsed.map(Some).map_err(|error| self.with_supported_form(error, start))
+    }
+
+    /// Appends the form of the statement whose first token has the index `start` to a syntax error.
+    fn with_supported_form(&self, mut error: SqlError, start: usize) -> SqlError {
+        let is_word = |at: usize, word: &str| matches!(self.tokens.get(at).map(|token| &token.kind), Some(TokenType::Word(found)) if found == word);
+        let starts_with = |words: &[&str]| words.iter().enumerate().all(|(at, word)| is_word(start + at, word));
+        let has_reached_query = (start..self.next).any(|at| is_word(at, "SELECT"));
+        if error.message.starts_with("syntax error")
+            && let Some(form) = forms::supported_form(starts_with, has_reached_query)
+        {
+            error.message = format!("{}. Supported form: {form}", error.message);
         }
-        Ok(Some(statement))
+        error
     }
 
     /// Skips semicolons and returns whether the input is exhausted.
@@ -363,14 +381,20 @@ impl Parser {
             return Ok(Statement::CreateType { name, if_not_exists, ty: self.type_name()? });
         }
         let read_only = self.eat_word("SOURCE");
-        let is_table = self.parse_is_table()?;
+        // The catalog stores a view as a declaration: `CREATE MATERIALIZED {STREAM | TABLE} name (columns) WITH (..)`.
+        let is_view = self.eat_word("MATERIALIZED");
+        let requires_query = is_view && self.eat_word("VIEW");
+        let is_table = !requires_query && self.parse_is_table()?;
         let if_not_exists = self.eat_words(&["IF", "NOT", "EXISTS"]);
         let name = self.parse_name("a name")?;
         let has_columns = self.next_is_symbol("(");
         let columns =
             if has_columns { self.parse_parenthesized_list(Parser::parse_column_definition)? } else { Vec::new() };
         let settings = self.parse_with_clause()?;
-        let create = CreateHeader { name, is_table, or_replace, if_not_exists, read_only, settings };
+        let create = CreateHeader { name, is_table, or_replace, if_not_exists, read_only, is_view, settings };
+        if is_view && requires_query != self.next_is_word("AS") {
+            return self.expected_token_error(if requires_query { "AS" } else { "the end of the declaration" });
+        }
         if self.eat_word("AS") {
             if has_columns {
                 return error_at(
@@ -453,6 +477,10 @@ impl Parser {
                     _ => error_at(name.position, "expected DECIMAL(precision, scale)"),
                 }
             }
+            "DOUBLE" => {
+                self.eat_word("PRECISION");
+                Ok(TypeName::Named(name))
+            }
             "ARRAY" => {
                 self.expect_symbol("<")?;
                 let ty = self.type_name()?;
@@ -517,6 +545,10 @@ impl Parser {
         if self.eat_word("TYPE") {
             let if_exists = self.eat_words(&["IF", "EXISTS"]);
             return Ok(Statement::DropType { name: self.parse_name("a type name")?, if_exists });
+        }
+        if self.eat_words(&["MATERIALIZED", "VIEW"]) {
+            let (if_exists, name) = (self.eat_words(&["IF", "EXISTS"]), self.parse_name("a view name")?);
+            return Ok(Statement::DropView { name, if_exists, delete_topic: self.eat_words(&["DELETE", "TOPIC"]) });
         }
         let is_table = self.parse_is_table()?;
         let if_exists = self.eat_words(&["IF", "EXISTS"]);

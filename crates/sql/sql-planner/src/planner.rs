@@ -2,6 +2,7 @@
 
 pub(crate) mod build;
 pub(crate) mod catalog;
+mod explain;
 pub(crate) mod local;
 pub(crate) mod plan;
 pub(crate) mod query;

@@ -35,6 +35,9 @@ impl Parser {
         self.expect_word("FROM")?;
         let from = self.parse_from()?;
         let mut select = Select { distinct, ..Select::new(at, items, from) };
+        if self.next_is_symbol(",") {
+            return self.parse_comma_join(select);
+        }
         while let Some(join) = self.parse_join()? {
             if select.joins.len() == MAX_JOINS {
                 return error_at(
@@ -45,6 +48,19 @@ impl Parser {
             select.joins.push(join);
         }
         while self.parse_clause(&mut select)? {}
+        Ok(select)
+    }
+
+    /// Parses the rest of `FROM a, b WHERE ..`, which is an inner join whose condition is the `WHERE` clause.
+    fn parse_comma_join(&mut self, mut select: Select) -> Result<Select> {
+        let pos = self.token_pos();
+        self.advance();
+        let source = self.parse_from()?;
+        while self.parse_clause(&mut select)? {}
+        let Some(on) = select.filter.take() else {
+            return error_at(pos, "a comma joins exactly two sources and requires WHERE; use JOIN .. ON a.x = b.y");
+        };
+        select.joins.push(Join { pos, kind: JoinKind::Inner, source, within: None, on });
         Ok(select)
     }
 

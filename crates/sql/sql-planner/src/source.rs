@@ -67,6 +67,8 @@ pub struct Source {
     pub topic_settings: TopicSettings,
     /// Whether this was declared with `CREATE SOURCE`, so that SQL statements cannot write to it.
     pub is_read_only: bool,
+    /// Whether this was created with `CREATE MATERIALIZED VIEW`.
+    pub is_view: bool,
     pub(crate) columns: Vec<DeclaredColumn>,
     pub(crate) key: SerdeLayout,
     pub(crate) value: SerdeLayout,
@@ -132,8 +134,9 @@ impl Source {
             self.options().map(|(name, value)| format!("{name} = '{}'", value.replace('\'', "''"))).collect();
         let (source, kind) =
             (if self.is_read_only { "SOURCE " } else { "" }, if self.is_table { "TABLE" } else { "STREAM" });
+        let view = if self.is_view { "MATERIALIZED " } else { "" };
         format!(
-            "CREATE {source}{kind} {} ({}) WITH ({})",
+            "CREATE {source}{view}{kind} {} ({}) WITH ({})",
             quote_identifier(&self.name),
             columns.join(", "),
             options.join(", ")
@@ -617,6 +620,7 @@ pub(crate) fn build_declared_source(
         topic: topic.to_owned(),
         topic_settings: options.topic_settings(create.is_table && window.is_none())?,
         is_read_only: create.read_only,
+        is_view: create.is_view,
         time: options.parse_time_column(&columns)?,
         columns,
         key,

@@ -119,6 +119,20 @@ impl Type {
         })
     }
 
+    /// Returns the type with the given name in PostgreSQL. A user-defined type of the same name takes precedence.
+    fn from_postgres_name(name: &str) -> Option<Type> {
+        Some(match name {
+            "BOOL" => Type::Boolean,
+            "INT4" => Type::Int,
+            "INT8" => Type::BigInt,
+            "FLOAT" | "FLOAT8" => Type::Double,
+            "TEXT" => Type::String,
+            "BYTEA" => Type::Bytes,
+            "TIMESTAMPTZ" => Type::Timestamp,
+            _ => return None,
+        })
+    }
+
     fn resolve_named(name: &Identifier, user_types: &BTreeMap<String, Type>) -> Result<Type> {
         Ok(match name.text.as_str() {
             "BOOLEAN" => Type::Boolean,
@@ -131,8 +145,11 @@ impl Type {
             "TIME" => Type::Time,
             "TIMESTAMP" => Type::Timestamp,
             "DECIMAL" => return error_at(name.position, "DECIMAL requires a precision, for example DECIMAL(10, 2)"),
-            text => match user_types.get(text) {
-                Some(ty) => ty.clone(),
+            text => match user_types.get(text).cloned().or_else(|| Type::from_postgres_name(text)) {
+                Some(ty) => ty,
+                None if text == "NUMERIC" => {
+                    return error_at(name.position, "NUMERIC requires a precision, for example NUMERIC(10, 2)");
+                }
                 None => {
                     return error_at(
                         name.position,

@@ -14,8 +14,6 @@ CREATE STREAM a (k INT KEY, v INT) WITH (KAFKA_TOPIC = 'a', VALUE_FORMAT = 'JSON
 CREATE STREAM b (k INT KEY, v INT) WITH (KAFKA_TOPIC = 'b', VALUE_FORMAT = 'JSON');
 SELECT v FROM a JOIN b WITHIN 1 HOUR ON a.k = b.k;
 ! write A.V or B.V
-SELECT a.v FROM a JOIN b ON a.k = b.k;
-! JOIN B WITHIN 1 HOUR ON ..
 
 # keys and values of a topic
 CREATE STREAM s (id INT KEY, v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');

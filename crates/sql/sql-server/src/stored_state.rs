@@ -121,6 +121,7 @@ impl StoredQuery {
             catalog.restore(declaration)?;
         }
         self.settings.iter().for_each(|(name, value)| catalog.set_property(name, value));
+        catalog.match_distinct_layout(&self.layout);
         let StatementOutcome::StartPersistentQuery(query) = catalog.restore(&self.statement)? else {
             return Err(Error::other(format!("the statement of {} is not a persistent query", self.id)));
         };

@@ -149,6 +149,26 @@ impl<K: Value, V: 'static> ProcessorContext<'_, '_, K, V> {
             .collect()
     }
 
+    /// Returns the serialized keys and values of the first `limit` entries whose serialized key starts with `prefix`,
+    /// in key order. To continue a scan, pass the last key that it returned as `after`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the store was not listed when the processor was added.
+    #[must_use]
+    pub fn scan_prefix<SK, SV>(
+        &self,
+        store: &KeyValueStore<SK, SV>,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+    ) -> Vec<crate::store::Row> {
+        let rows = self.context.store_at(store.0.store).scan(after.map_or(Bound::Included(prefix), Bound::Excluded));
+        let rows = rows.take(limit).take_while(|(key, _)| key.starts_with(prefix));
+        // A stored value starts with its timestamp.
+        rows.map(|(key, row)| (key.into_owned(), row[size_of::<i64>()..].to_vec())).collect()
+    }
+
     /// Returns the timestamp of the current event, or the punctuation time during a punctuation.
     #[must_use]
     pub fn timestamp(&self) -> Timestamp {
@@ -169,6 +189,15 @@ impl<K: Value, V: 'static> ProcessorContext<'_, '_, K, V> {
 }
 
 impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
+    /// Declares that all events with the same key are already in the same task, so that later stateful operators do
+    /// not repartition the stream (KIP-759). A join also requires that the task is the one that the key hashes to.
+    #[must_use]
+    pub fn mark_as_partitioned(&self) -> KStream<K, V> {
+        let mut stream = self.clone();
+        stream.repartition_required = false;
+        stream
+    }
+
     /// Adds a user-defined processor with access to the named stores. `supplier` creates one instance per task.
     #[must_use]
     pub fn process<P: Processor<K, V>>(

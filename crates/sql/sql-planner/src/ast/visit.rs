@@ -14,6 +14,9 @@ macro_rules! visit_parts {
             | ExpressionKind::Decimal(_)
             | ExpressionKind::Double(_)
             | ExpressionKind::Text(_)
+            | ExpressionKind::TypedLiteral(..)
+            | ExpressionKind::Interval { .. }
+            | ExpressionKind::RowNumber(_)
             | ExpressionKind::Column { .. }
             | ExpressionKind::Query(_)
             | ExpressionKind::SubqueryResult(..) => {}

@@ -12,7 +12,8 @@ impl Compiler<'_> {
         let Type::Struct(fields) = &a.ty else {
             return error_at(at, format!("-> requires a STRUCT, not {}", a.ty));
         };
-        let Some(found) = fields.iter().position(|(known, _)| known == name) else {
+        let name = crate::names::stored_name(name, |name| fields.iter().any(|(known, _)| known == name));
+        let Some(found) = fields.iter().position(|(known, _)| *known == *name) else {
             let known: Vec<&str> = fields.iter().map(|(name, _)| name.as_str()).collect();
             return error_at(at, format!("unknown field {name}; available: {}", known.join(", ")));
         };

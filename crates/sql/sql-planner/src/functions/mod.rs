@@ -1,5 +1,6 @@
 //! The built-in SQL functions, each listed with its argument and result types.
 
+pub(crate) mod calendar;
 pub(crate) mod overloads;
 
 use crate::types::Type;
@@ -83,11 +84,12 @@ impl std::fmt::Debug for Function {
 }
 
 /// All functions, grouped by category.
-pub(crate) const FUNCTIONS_BY_CATEGORY: [&[Function]; 6] = [
+pub(crate) const FUNCTIONS_BY_CATEGORY: [&[Function]; 7] = [
     text::TEXT_FUNCTIONS,
     math::MATH_FUNCTIONS,
     collections::COLLECTION_FUNCTIONS,
     dates::DATE_FUNCTIONS,
+    calendar::CALENDAR_FUNCTIONS,
     json::JSON_FUNCTIONS,
     url::URL_FUNCTIONS,
 ];

@@ -21,6 +21,7 @@ pub(super) const TEXT_FUNCTIONS: &[Function] = &[
     Function::new("UPPER", "STRING -> STRING", "converts to uppercase", |a, _| {
         Some(str_arg(a, 0).to_uppercase().into())
     }),
+    Function::new("LENGTH", "STRING -> INT; BYTES -> INT", "the length in characters or bytes", length),
     Function::new("TRIM", "STRING -> STRING", "removes leading and trailing whitespace", |a, _| {
         Some(str_arg(a, 0).trim().into())
     }),

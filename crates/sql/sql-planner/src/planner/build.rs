@@ -22,7 +22,13 @@ use streams_dsl::{
 use types::Timestamp;
 
 mod partitioning;
+mod changes;
+mod indexed_groups;
+mod ranking;
 mod subqueries;
+#[cfg(test)]
+mod tests;
+mod unbounded_join;
 mod unions;
 
 pub use partitioning::Partitioning;
@@ -239,6 +245,8 @@ impl PlanTopologyBuilder<'_> {
             RelationNode::Queries(plans) => self.build_union(plans),
             RelationNode::KeyedUnion(plans) => self.build_keyed_union(plans),
             RelationNode::Distinct(all) => self.build_distinct(all),
+            RelationNode::Ranking(ranking) => self.build_ranking(ranking),
+            RelationNode::UnboundedJoin(join) => self.build_unbounded_join(join, relation.is_table),
             RelationNode::Subquery(subquery) => self.build_subquery(subquery),
         }
     }
@@ -406,6 +414,9 @@ impl PlanTopologyBuilder<'_> {
             }
             () => eval_key(&key, &by, &row.0),
         };
+        if group.has_value_index {
+            return self.build_indexed_group_by(flow, plan, group, key_of);
+        }
         let calls = Arc::new(group.aggregates.clone());
         let (first, adds, undoes) = (calls.clone(), calls.clone(), calls.clone());
         let start = move || Row(first.iter().map(|call| call.initial_state()).collect());

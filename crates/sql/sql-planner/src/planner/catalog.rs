@@ -9,7 +9,7 @@ use crate::error::{Result, SqlError, error_at};
 use crate::expr::{Clock, Expr};
 use crate::formats::{Format, Registry, SchemaLookup};
 use crate::lexer::{TokenType as TokenKind, substitute_variables, tokenize};
-use crate::names::Identifier;
+use crate::names::{Identifier, stored_name};
 use crate::parser::Parser;
 use crate::planner::plan::{Plan, plan_query};
 use crate::planner::query::{PersistentQuery, TransientQuery, UnresolvedQuery};
@@ -26,6 +26,7 @@ use std::sync::Arc;
 mod insert;
 mod show;
 mod sinks;
+mod views;
 
 /// The streams, tables, types, settings and variables defined so far.
 #[derive(Clone, Debug)]
@@ -38,6 +39,8 @@ pub struct Catalog {
     registry: Option<Registry>,
     /// Whether [`Catalog::restore`] is currently replaying a statement that was accepted earlier.
     is_restoring: bool,
+    /// See [`SourceResolver::indexes_distinct_values`].
+    indexes_distinct_values: bool,
 }
 
 /// The kind of listing that a `SHOW` or `DESCRIBE` statement returns.
@@ -166,6 +169,7 @@ pub fn is_change(statement: &str) -> bool {
                 | Statement::CreateAs(..)
                 | Statement::InsertSelect(..)
                 | Statement::Drop { .. }
+                | Statement::DropView { .. }
                 | Statement::Alter { .. }
                 | Statement::CreateType { .. }
                 | Statement::DropType { .. }
@@ -186,6 +190,7 @@ impl Catalog {
             clock: Clock(clock),
             registry: None,
             is_restoring: false,
+            indexes_distinct_values: true,
         }
     }
 
@@ -225,6 +230,12 @@ impl Catalog {
     /// Sets a property, as `SET` does.
     pub fn set_property(&mut self, name: &str, value: &str) {
         self.settings.insert(name.to_owned(), value.to_owned());
+    }
+
+    /// Makes this catalog plan `COUNT(DISTINCT)` with the state that `layout` describes. `layout` is the result of
+    /// [`PersistentQuery::describe_state_layout`] for a stored query, possibly from an earlier version.
+    pub fn match_distinct_layout(&mut self, layout: &str) {
+        self.indexes_distinct_values = layout.contains(crate::planner::plan::VALUE_INDEX_LAYOUT);
     }
 
     /// Returns the value of a property assigned with `SET`.
@@ -338,6 +349,7 @@ impl Catalog {
             Statement::Drop { name, is_table, if_exists, delete_topic } => {
                 self.drop_source(&name, is_table, if_exists, delete_topic)
             }
+            Statement::DropView { name, if_exists, delete_topic } => self.drop_view(&name, if_exists, delete_topic),
             Statement::Alter { name, is_table, columns } => self.execute_alter(&name, is_table, &columns),
             Statement::CreateType { name, if_not_exists, ty } => {
                 if self.types.contains_key(&name.text) && !if_not_exists {
@@ -622,7 +634,16 @@ impl Catalog {
 
 impl SourceResolver for Catalog {
     fn source(&self, from: &FromClause) -> Result<Arc<Source>> {
-        self.lookup_source(&from.name).cloned()
+        let text = stored_name(&from.name.text, |name| self.sources.contains_key(name)).into_owned();
+        self.lookup_source(&Identifier { text, position: from.name.position }).cloned()
+    }
+
+    fn is_view(&self) -> bool {
+        false
+    }
+
+    fn indexes_distinct_values(&self) -> bool {
+        self.indexes_distinct_values
     }
 
     fn types(&self) -> &UserDefinedTypes {

@@ -6,8 +6,9 @@ use crate::compile::{CallResolver, Column, ColumnRole, Compiler, UserDefinedType
 use crate::error::{Result, SqlError, error_at};
 use crate::expr::{Clock, Expr, ExprKind};
 use crate::formats::{Format, SerdeLayout};
+use crate::names::stored_name;
 use crate::planner::reader::KeyRowDecoder;
-use crate::planner::relation::{Relation, SourceResolver};
+use crate::planner::relation::{Relation, RelationNode, SourceResolver};
 use crate::source::{KeyWindowType, PSEUDO_COLUMNS};
 use crate::types::Type;
 use crate::value::Value;
@@ -16,6 +17,9 @@ use std::sync::Arc;
 mod groups;
 
 use groups::{has_aggregate, plan_grouped};
+
+/// The line of a state layout that marks a grouping with a value index.
+pub(crate) const VALUE_INDEX_LAYOUT: &str = "with a value index\n";
 
 /// The steps of a query, in execution order.
 #[derive(Debug)]
@@ -47,10 +51,14 @@ pub(crate) struct GroupByStep {
     pub(crate) group_exprs: Vec<Expr>,
     /// Whether the records are already keyed by the grouping expressions.
     pub(crate) is_keyed_by_group: bool,
-    /// Whether rows with a `NULL` grouping column are kept. `DISTINCT` keeps them; `GROUP BY` drops them.
+    /// Whether rows with a `NULL` grouping column are kept. `DISTINCT` and materialized views keep them.
     pub(crate) keeps_null_groups: bool,
     pub(crate) key: SerdeLayout,
     pub(crate) aggregates: Vec<AggregateCall>,
+    /// Whether the rows pass through a value index before they are aggregated. See [`AggregateCall::value_index`].
+    pub(crate) has_value_index: bool,
+    /// Whether a group is deleted with its last row. Requires `has_value_index`.
+    pub(crate) drops_empty_groups: bool,
     pub(crate) window: Option<Window>,
     pub(crate) emits_final: bool,
     pub(crate) having: Option<Expr>,
@@ -93,6 +101,19 @@ impl Plan {
         }
     }
 
+    /// Applies [`Expr::use_three_valued_logic`] to the expressions of each step.
+    fn use_three_valued_logic(&mut self) {
+        self.filter.iter_mut().for_each(Expr::use_three_valued_logic_in_condition);
+        let keys = self.keys.iter_mut().chain(&mut self.partition).flatten();
+        let values = self.columns.iter_mut().map(|column| &mut column.value);
+        values.chain(keys).chain(&mut self.rows).for_each(Expr::use_three_valued_logic);
+        if let Some(group) = &mut self.group {
+            group.having.iter_mut().for_each(Expr::use_three_valued_logic_in_condition);
+            let arguments = group.aggregates.iter_mut().flat_map(|call| &mut call.arguments);
+            arguments.chain(&mut group.group_exprs).for_each(Expr::use_three_valued_logic);
+        }
+    }
+
     /// Returns the window type of the result keys.
     pub(crate) fn windowing(&self) -> Option<KeyWindowType> {
         match &self.group {
@@ -109,6 +130,29 @@ impl Plan {
 /// Plans a `SELECT`. `is_persistent` is true if the results are written to a topic, in which case different column
 /// naming rules apply.
 pub(crate) fn plan_query(sources: &dyn SourceResolver, select: &Select, is_persistent: bool) -> Result<Plan> {
+    let bounded = select.with_rank_bound();
+    let select = bounded.as_deref().unwrap_or(select);
+    let plan_with = if select.is_ranking() { plan_ranking } else { plan_unranked };
+    let mut planned = plan_with(sources, select, is_persistent);
+    if let Ok(plan) = &mut planned {
+        if sources.is_view() {
+            plan.use_three_valued_logic();
+        }
+        if let (RelationNode::UnboundedJoin(join), Some(filter)) = (&mut plan.relation.node, &plan.filter) {
+            join.push_down(filter);
+        }
+    }
+    planned
+}
+
+/// Plans a subquery that selects `ROW_NUMBER`.
+fn plan_ranking(sources: &dyn SourceResolver, select: &Select, is_persistent: bool) -> Result<Plan> {
+    let from = FromClause::from_source(select.from.name.clone());
+    let outer = Select::new(select.pos, vec![(select.pos, SelectItem::Wildcard)], from);
+    plan_select(Relation::plan_ranking(sources, select)?, sources, &outer, is_persistent)
+}
+
+fn plan_unranked(sources: &dyn SourceResolver, select: &Select, is_persistent: bool) -> Result<Plan> {
     if !select.distinct || !is_persistent && select.emit.is_none() {
         return plan_select(
             Relation::plan_from_clause(sources, &select.from, &select.joins, is_persistent)?,
@@ -301,7 +345,7 @@ impl WildcardContext<'_> {
     /// Appends the columns that `*` expands to.
     fn expand_wildcard(&self, pos: usize, table: Option<&str>, named: &mut Vec<(usize, Option<String>, Expression)>) {
         let columns = &self.relation.columns;
-        let is_join = matches!(self.relation.node, crate::planner::relation::RelationNode::Join(..));
+        let is_join = matches!(self.relation.node, RelationNode::Join(..));
         let is_match = |column: &&Column| {
             let is_table = table.is_none_or(|table| column.table == table);
             // In a transient query, `*` also includes the `WINDOWSTART` and `WINDOWEND` columns.
@@ -332,8 +376,11 @@ impl WildcardContext<'_> {
                 named.push((pos, self.default_column_name(one), one.clone()));
             }
         }
-        for column in found {
-            let name = match is_join && !column.table.is_empty() {
+        for column in &found {
+            // An unbounded join adds the source's name only to the names that would otherwise be duplicates.
+            let is_duplicate = matches!(self.relation.node, RelationNode::UnboundedJoin(_))
+                && found.iter().any(|other| other.name == column.name && other.table != column.table);
+            let name = match (is_join || is_duplicate) && !column.table.is_empty() {
                 true => format!("{}_{}", column.table, column.name),
                 false => column.name.clone(),
             };
@@ -350,10 +397,13 @@ impl WildcardContext<'_> {
     fn default_column_name(&self, value: &Expression) -> Option<String> {
         match &value.kind {
             Written::Column { table, name } => {
-                let is_twice = self.relation.columns.iter().filter(|column| column.name == *name).count() > 1;
+                let columns = &self.relation.columns;
+                let name = stored_name(name, |name| columns.iter().any(|column| column.name == name)).into_owned();
+                let is_twice = !matches!(self.relation.node, RelationNode::UnboundedJoin(_))
+                    && columns.iter().filter(|column| column.name == name).count() > 1;
                 Some(match table {
                     Some(table) if is_twice && !table.is_empty() => format!("{table}_{name}"),
-                    _ => name.clone(),
+                    _ => name,
                 })
             }
             Written::Field(_, name) => Some(name.clone()),

@@ -9,7 +9,7 @@ use crate::planner::build::{
     MaybeWindowedKey, Partitioning, ResultSink, SerializedKey, add_plan_to_topology, append_window,
 };
 use crate::planner::catalog::Catalog;
-use crate::planner::plan::{Plan, empty_row};
+use crate::planner::plan::{Plan, VALUE_INDEX_LAYOUT, empty_row};
 use crate::planner::reader::{KeyRowDecoder, extract_timestamp, split_window_suffix};
 use crate::source::{KeyWindowType, Source, TimeColumn};
 use crate::types::Type;
@@ -46,8 +46,12 @@ impl PersistentQuery {
         into: Arc<Source>,
         writer: ResultWriter,
     ) -> PersistentQuery {
+        // Earlier versions ran the same statement without a value index, and that state must not be reused.
+        let mut layout = String::new();
+        plan.describe_state(&mut layout);
+        let index = if layout.contains(VALUE_INDEX_LAYOUT) { VALUE_INDEX_LAYOUT } else { "" };
         // FNV-1a is implemented inline so that no library upgrade can change the hash.
-        let bytes = [statement.as_bytes(), plan.relation.describe_input_schema().as_bytes()].concat();
+        let bytes = [statement.as_bytes(), plan.relation.describe_input_schema().as_bytes(), index.as_bytes()].concat();
         let hash = bytes
             .iter()
             .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3));
@@ -138,6 +142,8 @@ pub(crate) enum OutputKey {
     Converted(SerdeLayout, SerdeLayout),
     /// The key is computed from these expressions.
     Computed(SerdeLayout, Vec<Expr>),
+    /// The key is a string that encodes the internal key and window. Used for a table whose key is not selected.
+    Generated(SerdeLayout),
 }
 
 /// Serializes result rows to records.
@@ -158,6 +164,14 @@ impl ResultWriter {
         window: Option<(Timestamp, Timestamp)>,
     ) -> Result<Option<SerializedKey>, StreamsTaskError> {
         let written = match &self.key {
+            OutputKey::Generated(layout) => {
+                let bytes = match (self.window, window) {
+                    (Some(windowing), Some(window)) => append_window(key.clone(), windowing, window),
+                    _ => key.clone(),
+                };
+                let text = Value::from(format!("#{}", crate::encoding::encode_base64(&bytes)));
+                return layout.encode_for_topic(&[text]).map_err(|error| StreamsTaskError::Result(error.into()));
+            }
             OutputKey::Converted(from, to) => {
                 let Some((bare, _)) = split_window_suffix(key, self.window.filter(|_| window.is_none())) else {
                     return Ok(None);

@@ -8,12 +8,16 @@ use crate::formats::{Format, SerdeLayout};
 use crate::planner::plan::Plan;
 use crate::source::{KeyWindowType, PSEUDO_COLUMNS, Source};
 use conditions::{JoinConditions, combine_with_and};
+pub(crate) use ranking::Ranking;
 use std::sync::Arc;
 pub(crate) use subqueries::{Subquery, SubqueryLookup};
+pub(crate) use unbounded_join::UnboundedJoin;
 
 mod conditions;
 mod queries;
+mod ranking;
 mod subqueries;
+mod unbounded_join;
 
 /// A stream or table of rows with named columns.
 #[derive(Debug)]
@@ -36,6 +40,8 @@ pub(crate) enum RelationNode {
     /// A source, and which of its columns are used.
     Source(Arc<Source>, Vec<bool>),
     Join(Box<JoinedRelation>),
+    UnboundedJoin(Box<UnboundedJoin>),
+    Ranking(Box<Ranking>),
     /// The union of the rows of these queries.
     Queries(Vec<Plan>),
     /// The latest window of each key of a windowed table.
@@ -88,6 +94,10 @@ pub(crate) trait SourceResolver {
     fn clock(&self) -> Clock;
     /// Returns the configured maximum array size for an aggregate function, if any.
     fn aggregate_size_limit(&self, aggregate: &str) -> Option<usize>;
+    /// Returns whether the query is part of a materialized view, which follows standard SQL instead of ksqlDB's rules.
+    fn is_view(&self) -> bool;
+    /// Returns false for a query whose existing state keeps the values of `COUNT(DISTINCT)` inside each group.
+    fn indexes_distinct_values(&self) -> bool;
 }
 
 impl Relation {
@@ -151,7 +161,9 @@ impl Relation {
                     format!("duplicate source name {alias}; add an alias: JOIN {alias} b"),
                 );
             }
-            relation = relation.join(sources, join, right)?;
+            let is_unbounded = join.within.is_none() && (sources.is_view() || (!relation.is_table && !right.is_table));
+            let join_with = if is_unbounded { Relation::join_unbounded } else { Relation::join };
+            relation = join_with(relation, sources, join, right)?;
         }
         Ok(relation)
     }
@@ -221,12 +233,7 @@ impl Relation {
         }
         let (name, other) = (&self.columns[0].table, &right.columns[0].table);
         match (self.is_table, right.is_table) {
-            (false, false) => error_at(
-                join.pos,
-                format!(
-                    "a stream-stream join of {name} and {other} requires a time window: JOIN {other} WITHIN 1 HOUR ON .."
-                ),
-            ),
+            (false, false) => unreachable!("a stream-stream join without WITHIN should be an unbounded join"),
             (true, false) => error_at(
                 join.pos,
                 format!("the stream must be on the left of a stream-table join; use FROM {other} JOIN {name}"),
@@ -345,7 +352,9 @@ impl Relation {
             RelationNode::Source(_, used) => used.iter_mut().zip(needed).for_each(|(used, needed)| *used |= needed),
             // Subqueries in `FROM` have already marked their own sources.
             RelationNode::Queries(_) | RelationNode::KeyedUnion(_) | RelationNode::Distinct(_) => {}
+            RelationNode::Ranking(_) => {}
             RelationNode::Subquery(subquery) => subquery.mark_used_columns(needed),
+            RelationNode::UnboundedJoin(join) => join.mark_used_columns(needed),
             RelationNode::LatestWindowPerKey(windows) => {
                 // Always decode the pseudo columns, such as `WINDOWSTART`, because they are needed to find each key's
                 // latest window.
@@ -379,6 +388,8 @@ impl Relation {
             }
             RelationNode::LatestWindowPerKey(all) | RelationNode::Distinct(all) => vec![all],
             RelationNode::Join(join) => vec![&join.left, &join.right],
+            RelationNode::UnboundedJoin(join) => join.sides.iter().collect(),
+            RelationNode::Ranking(ranking) => vec![&ranking.input],
             RelationNode::Subquery(subquery) => vec![&subquery.outer, &subquery.inner],
         }
     }
@@ -434,6 +445,8 @@ impl Relation {
                 text.push_str(&format!("distinct: {}\n", types.join(", ")));
             }
             RelationNode::LatestWindowPerKey(windows) => windows.describe_state(text),
+            RelationNode::UnboundedJoin(join) => join.sides.iter().for_each(|side| side.describe_state(text)),
+            RelationNode::Ranking(ranking) => ranking.input.describe_state(text),
             RelationNode::Join(join) => {
                 join.left.describe_state(text);
                 join.right.describe_state(text);

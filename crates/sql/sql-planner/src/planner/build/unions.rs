@@ -1,6 +1,7 @@
 //! `UNION` and `DISTINCT`: merges several queries into one stream or table, and removes duplicate rows.
 
 use super::{PlanTopologyBuilder, RowStream, RowTable, SerializedKey, StreamOrTable};
+use crate::encoding::encode_base64;
 use crate::json::{self, TimeFormat};
 use crate::planner::plan::Plan;
 use crate::planner::reader::split_window_suffix;
@@ -43,8 +44,9 @@ impl PlanTopologyBuilder<'_> {
             let (layout, windowing) = (plan.result_key().clone(), plan.windowing());
             let text = move |key: &SerializedKey| {
                 let (bare, window) = split_window_suffix(key, windowing)?;
-                // An aggregate without `GROUP BY` has an empty key.
-                let key_text = if layout.columns.is_empty() { String::new() } else { layout.bytes_to_json(bare)? };
+                // A key without columns is empty for an aggregate without `GROUP BY`, and binary for an unbounded join.
+                let key_text =
+                    if layout.columns.is_empty() { encode_base64(bare) } else { layout.bytes_to_json(bare)? };
                 let window = window.map(|(start, end)| format!("@{start}-{end}")).unwrap_or_default();
                 Some(format!("{number}:{key_text}{window}").into_bytes())
             };

@@ -88,18 +88,18 @@ impl Catalog {
         Ok(StatementOutcome::Table { listing_kind, columns: vec!["Column", "Type", ""], rows })
     }
 
-    /// Describes a query's topology without running it.
+    /// Describes a query's plan and topology without running it.
     pub(super) fn explain(&mut self, statement: Statement, text: &str) -> Result<StatementOutcome> {
         let (sources, types) = (self.sources.clone(), self.types.clone());
         let explained = self.execute_parsed(statement, text);
         (self.sources, self.types) = (sources, types);
-        let topology = match explained? {
-            StatementOutcome::StartPersistentQuery(query) => query.topology("explained"),
-            StatementOutcome::RunTransientQuery(transient) => transient.topology(),
+        let (plan, topology) = match explained? {
+            StatementOutcome::StartPersistentQuery(query) => (query.describe_plan(), query.topology("explained")),
+            StatementOutcome::RunTransientQuery(transient) => (transient.plan.describe(), transient.topology()),
             _ => return error_at(0, "only a query can be explained; use EXPLAIN SELECT .."),
         };
         match topology {
-            Ok(topology) => Ok(StatementOutcome::Done(topology.to_string())),
+            Ok(topology) => Ok(StatementOutcome::Done(format!("{plan}\n{topology}"))),
             Err(invalid) => error_at(0, invalid.to_string()),
         }
     }

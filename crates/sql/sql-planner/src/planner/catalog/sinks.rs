@@ -1,5 +1,6 @@
 //! Persistent queries: derives the output stream or table, and how results are serialized to its topic.
 
+use super::views::ViewSources;
 use super::{Catalog, StatementOutcome};
 use crate::ast::{CreateHeader, DeclaredColumnRole, Select};
 use crate::cast::is_implicit_cast;
@@ -8,22 +9,23 @@ use crate::error::{Result, error_at};
 use crate::expr::Expr;
 use crate::formats::{Format, KeyOrValue};
 use crate::names::Identifier;
-use crate::planner::plan::{Plan, key_format};
+use crate::planner::plan::{Plan, key_format, plan_query};
 use crate::planner::query::{OutputKey, PersistentQuery, ResultWriter};
 use crate::planner::relation::RelationNode;
-use crate::source::{DeclaredColumn, SchemaSubject, Source, WithClauseOptions};
+use crate::source::{DeclaredColumn, FormatDefaults, SchemaSubject, Source, WithClauseOptions};
+use crate::types::Type;
 use std::sync::Arc;
 
 impl Catalog {
     /// Plans a persistent query. Rejects clauses that need a finite result, because a persistent query never ends.
-    fn plan_persistent(&self, select: &Select) -> Result<Plan> {
+    fn plan_persistent(&self, select: &Select, is_view: bool) -> Result<Plan> {
         if select.limit.is_some() || !select.order_by.is_empty() {
             return error_at(
                 select.pos,
                 "ORDER BY and LIMIT are not allowed in a persistent query, whose output is unbounded",
             );
         }
-        let plan = self.plan(select, true)?;
+        let plan = if is_view { plan_query(&ViewSources(self), select, true)? } else { self.plan(select, true)? };
         if plan.relation.has_stream_table_union() {
             let fix = "the queries in a UNION must be all streams or all tables (GROUP BY turns a stream into a table)";
             return error_at(select.pos, format!("a topic cannot hold both stream events and table rows; {fix}"));
@@ -37,7 +39,11 @@ impl Catalog {
         select: &Select,
         text: &str,
     ) -> Result<StatementOutcome> {
-        let plan = self.plan_persistent(select)?;
+        let plan = self.plan_persistent(select, create.is_view)?;
+        let create = &CreateHeader {
+            is_table: if create.is_view { plan.is_table() } else { create.is_table },
+            ..create.clone()
+        };
         let name = &create.name;
         match (create.is_table, plan.is_table()) {
             (true, false) => {
@@ -53,7 +59,7 @@ impl Catalog {
             _ => {}
         }
         let is_one_table = create.is_table && matches!(plan.relation.node, RelationNode::Source(..));
-        if is_one_table && plan.relation.window.is_some() && plan.group.is_none() {
+        if is_one_table && !create.is_view && plan.relation.window.is_some() && plan.group.is_none() {
             return error_at(
                 name.position,
                 "cannot create a table directly from a windowed table; declare a stream on the windowed table's topic with CREATE STREAM and query that instead",
@@ -82,7 +88,7 @@ impl Catalog {
     ) -> Result<(Source, Plan, ResultWriter)> {
         let (name, defaults) = (&create.name, self.format_defaults()?);
         let options = WithClauseOptions::new(name.position, &create.settings)?;
-        let key_indexes = plan.selected_key_indexes(select.pos)?;
+        let key_indexes = sink_key_indexes(&plan, select.pos, create.is_view)?;
         let first = plan.relation.first_source.clone();
         let column = |role: DeclaredColumnRole| {
             move |column: &crate::planner::plan::ResultColumn| DeclaredColumn {
@@ -98,20 +104,11 @@ impl Catalog {
             return error_at(select.pos, message);
         }
         let keys = key_indexes.iter().map(|at| &plan.columns[*at]).map(column(DeclaredColumnRole::Key));
+        let keys = keys.chain((create.is_table && key_indexes.is_empty()).then(|| generated_key_column(&plan)));
         let columns: Vec<DeclaredColumn> =
             keys.chain(values.iter().map(|at| &plan.columns[*at]).map(column(DeclaredColumnRole::Value))).collect();
-        let key_format = match options.parse_format(true)? {
-            Some(Format::None) if key_indexes.is_empty() => Format::None,
-            Some(format) if key_indexes.is_empty() && options.string_option("KEY_FORMAT").is_some() => {
-                let hint = "the result has no key; remove KEY_FORMAT";
-                return error_at(
-                    options.position_of("KEY_FORMAT"),
-                    format!("key format {} is set, but {hint}", format.name()),
-                );
-            }
-            Some(format) => format.check_registry(options.pos, defaults.registry.is_some())?,
-            None => options.apply_delimiter(key_format(first.key.format, defaults.key), "KEY_DELIMITER")?,
-        };
+        let key_format = sink_key_format(create, &plan, &key_indexes, &options, &defaults)?;
+        let window = plan.windowing().filter(|_| !key_indexes.is_empty());
         let value_format = match (options.parse_format(false)?, first.value.format) {
             (Some(format), _) => format.check_registry(options.pos, defaults.registry.is_some())?,
             (None, format) => options.apply_delimiter(format, "VALUE_DELIMITER")?,
@@ -132,13 +129,14 @@ impl Catalog {
             name: name.text.clone(),
             is_table: create.is_table,
             topic,
-            topic_settings: options.topic_settings(create.is_table && plan.windowing().is_none())?,
+            topic_settings: options.topic_settings(create.is_table && window.is_none())?,
             is_read_only: false,
+            is_view: create.is_view,
             time: options.parse_time_column(&columns)?,
             columns,
             key,
             value,
-            window: plan.windowing(),
+            window,
         };
         let writer = create_sink_writer(&mut plan, &source, &key_indexes, &values);
         Ok((source, plan, writer))
@@ -167,7 +165,7 @@ impl Catalog {
         {
             return error_at(name.position, format!("{} has header columns, which a query cannot write", name.text));
         }
-        let mut plan = self.plan_persistent(select)?;
+        let mut plan = self.plan_persistent(select, false)?;
         if plan.is_table() {
             return error_at(select.pos, "this query produces a table, which cannot be inserted into a stream");
         }
@@ -206,6 +204,52 @@ impl Catalog {
     }
 }
 
+/// Returns the result columns that form the output's key. A view, or a table whose key is not in any column, does not
+/// have to select its key. The list is then empty: a stream has no key, and a table gets a generated one.
+fn sink_key_indexes(plan: &Plan, at: usize, is_view: bool) -> Result<Vec<usize>> {
+    let has_hidden_key = plan.is_table() && plan.result_key().format == Format::None;
+    let is_optional = has_hidden_key || (is_view && plan.partition.is_none());
+    match plan.selected_key_indexes(at) {
+        // At least one column must remain for the value.
+        Ok(indexes) if is_optional && indexes.len() == plan.columns.len() => Ok(Vec::new()),
+        Err(_) if is_optional => Ok(Vec::new()),
+        selected => selected,
+    }
+}
+
+fn generated_key_column(plan: &Plan) -> DeclaredColumn {
+    let mut name = "ROWKEY".to_owned();
+    while plan.columns.iter().any(|column| column.name == name) {
+        name.push('_');
+    }
+    DeclaredColumn { name, data_type: Type::String, role: DeclaredColumnRole::Key }
+}
+
+fn sink_key_format(
+    create: &CreateHeader,
+    plan: &Plan,
+    key_indexes: &[usize],
+    options: &WithClauseOptions,
+    defaults: &FormatDefaults,
+) -> Result<Format> {
+    let has_no_key = key_indexes.is_empty() && !create.is_table;
+    // The keys of views and rankings can have several columns and contain `NULL`, which JSON can represent.
+    let needs_json = plan.result_key().format == Format::Json && (create.is_view || plan.relation.has_ranking());
+    match options.parse_format(true)? {
+        Some(Format::None) if has_no_key => Ok(Format::None),
+        Some(format) if has_no_key && options.string_option("KEY_FORMAT").is_some() => {
+            let hint = "the result has no key; remove KEY_FORMAT";
+            error_at(options.position_of("KEY_FORMAT"), format!("key format {} is set, but {hint}", format.name()))
+        }
+        Some(format) => format.check_registry(options.pos, defaults.registry.is_some()),
+        None if needs_json => options.apply_delimiter(Format::Json, "KEY_DELIMITER"),
+        None => {
+            let format = key_format(plan.relation.first_source.key.format, defaults.key);
+            options.apply_delimiter(format, "KEY_DELIMITER")
+        }
+    }
+}
+
 /// Creates the writer that converts a plan's results to records of `into`.
 fn create_sink_writer(plan: &mut Plan, into: &Source, key_indexes: &[usize], values: &[usize]) -> ResultWriter {
     let values: Vec<Expr> = values.iter().map(|at| plan.columns[*at].value.clone()).collect();
@@ -216,6 +260,7 @@ fn create_sink_writer(plan: &mut Plan, into: &Source, key_indexes: &[usize], val
     let from = plan.result_key();
     let is_same = from.format == into.key.format && (from.format != Format::Json || key_indexes.len() == 1);
     let key = match &plan.partition {
+        _ if key_indexes.is_empty() && into.is_table => OutputKey::Generated(into.key.clone()),
         _ if key_indexes.is_empty() => OutputKey::None,
         Some(by) => OutputKey::Computed(into.key.clone(), by.clone()),
         None if is_same => OutputKey::Unchanged,

@@ -1,9 +1,10 @@
 //! Plans `GROUP BY` and aggregate functions.
 
-use super::{GroupByStep, Plan, SelectList, empty_row, position_to_index, resolve_order_by};
-use crate::aggregates::{self, AggregateCall};
-use crate::ast::{Emit, Expression, ExpressionKind as Written, Select};
-use crate::compile::{CallResolver, Compiler};
+use super::{GroupByStep, Plan, SelectList, VALUE_INDEX_LAYOUT, empty_row, position_to_index, resolve_order_by};
+use crate::aggregates::{self, AggregateCall, ValueIndex};
+use crate::ast::{Emit, Expression, ExpressionKind as Written, Select, WindowKind};
+use crate::compile::{CallResolver, Compiler, cast_to};
+use crate::decimal::MAX_PRECISION;
 use crate::error::{Result, SqlError, error_at};
 use crate::expr::{ComparisonOp, Expr, ExprKind};
 use crate::formats::{Format, SerdeLayout};
@@ -27,6 +28,9 @@ impl Plan {
             let by: Vec<String> = group.group_exprs.iter().map(|one| one.ty.to_string()).collect();
             let calls: Vec<String> = group.aggregates.iter().map(AggregateCall::describe).collect();
             text.push_str(&format!("groups by {}: {}\n", by.join(", "), calls.join(", ")));
+            if group.has_value_index {
+                text.push_str(VALUE_INDEX_LAYOUT);
+            }
         }
     }
 
@@ -82,9 +86,31 @@ impl GroupCompiler<'_> {
             return error_at(written.pos, format!("the arguments of {name} cannot contain an aggregate"));
         }
         let arguments = arguments.iter().map(|argument| compiler.compile(argument)).collect::<Result<Vec<_>>>()?;
+        if self.sources.is_view() && matches!(name, "SUM" | "AVG" | "STDDEV_SAMP") && arguments.len() == 1 {
+            return self.compile_standard_aggregate(written.pos, name, arguments[0].clone());
+        }
         let call =
             AggregateCall::new(written.pos, aggregate, arguments, |name| self.sources.aggregate_size_limit(name))?;
         Ok(self.add_aggregate_column(call))
+    }
+
+    /// Compiles `SUM`, `AVG` or `STDDEV_SAMP` with its standard meaning. In ksqlDB's dialect, they yield 0 instead of
+    /// `NULL` for too few values, a sum has the type of its argument, and `STDDEV_SAMP` is the variance.
+    fn compile_standard_aggregate(&mut self, at: usize, name: &str, argument: Expr) -> Result<Expr> {
+        let (name, too_few) = if name == "STDDEV_SAMP" { ("STDDEV_SAMPLE", 1) } else { (name, 0) };
+        let ty = match (name, &argument.ty) {
+            ("SUM", Type::Int) => Type::BigInt,
+            ("SUM", Type::Decimal(_, scale)) => Type::Decimal(MAX_PRECISION, *scale),
+            (_, ty) => ty.clone(),
+        };
+        let aggregate = aggregates::find_aggregate(name).expect("the aggregate should be built in");
+        let call = AggregateCall::new(at, aggregate, vec![cast_to(argument.clone(), &ty)], |_| None)?;
+        let value = self.add_aggregate_column(call);
+        let count = AggregateCall::new(at, aggregates::COUNT_AGGREGATE, vec![argument], |_| None)?;
+        let count = Box::new(self.add_aggregate_column(count));
+        let too_few = Box::new(Expr::literal(Value::BigInt(too_few), Type::BigInt));
+        let has_enough = Expr { kind: ExprKind::Compare(ComparisonOp::Greater, count, too_few), ty: Type::Boolean };
+        Ok(Expr { ty: value.ty.clone(), kind: ExprKind::Case(vec![(has_enough, value)], None) })
     }
 }
 
@@ -173,7 +199,7 @@ fn compile_group_by(
     // `DISTINCT` is planned as a grouping by all selected columns.
     let all = items.0.iter().map(|(_, _, written)| written).filter(|_| select.distinct);
     for one in select.group_by.iter().chain(all) {
-        let one = resolve_column_position(items, one, is_persistent)?;
+        let one = resolve_select_item(items, relation, one, is_persistent && !sources.is_view())?;
         if has_aggregate(one) {
             return error_at(one.pos, "aggregate functions are not allowed in GROUP BY");
         }
@@ -186,14 +212,20 @@ fn compile_group_by(
     Ok(by)
 }
 
-/// Resolves a 1-based column position in the `GROUP BY` of a transient query. Returns any other expression unchanged.
-fn resolve_column_position<'a>(
+/// Resolves a `GROUP BY` item that refers to a selected column by its 1-based position or its alias. An input column
+/// takes precedence over an alias. Under ksqlDB's rules, a number is a constant and aliases are unknown.
+fn resolve_select_item<'a>(
     items: &'a SelectList,
+    relation: &Relation,
     one: &'a Expression,
-    is_persistent: bool,
+    has_ksqldb_rules: bool,
 ) -> Result<&'a Expression> {
     Ok(match &one.kind {
-        Written::Int(number) if !is_persistent => &items.0[position_to_index(one.pos, *number, items.0.len())?].2,
+        _ if has_ksqldb_rules => one,
+        Written::Int(number) => &items.0[position_to_index(one.pos, *number, items.0.len())?].2,
+        Written::Column { table: None, name } if relation.columns.iter().all(|column| column.name != *name) => {
+            items.0.iter().find(|(_, alias, _)| alias.as_ref() == Some(name)).map_or(one, |(_, _, value)| value)
+        }
         _ => one,
     })
 }
@@ -220,6 +252,37 @@ fn group_key_layout(at: usize, format: Format, by: &[Expr]) -> Result<SerdeLayou
     Ok(key)
 }
 
+/// Chooses the key and the operators of a grouping.
+fn plan_group_step(
+    sources: &dyn SourceResolver,
+    select: &Select,
+    relation: &Relation,
+    group_exprs: Vec<Expr>,
+    aggregates: Vec<AggregateCall>,
+    having: Option<Expr>,
+) -> Result<GroupByStep> {
+    // A row belongs to several hopping windows, and sessions merge, so these windows keep their values in their state.
+    let can_index = select.window.as_ref().is_none_or(|window| matches!(window.window_kind, WindowKind::Tumbling(_)));
+    let mut indexes = aggregates.iter().filter_map(|call| call.value_index(relation.is_table));
+    let needs_index = indexes.any(|index| index != ValueIndex::Distinct || sources.indexes_distinct_values());
+    let is_view_of_table = sources.is_view() && relation.is_table;
+    let has_value_index = is_view_of_table || (can_index && needs_index);
+    let keeps_null_groups = sources.is_view() || (select.distinct && select.group_by.is_empty());
+    let format = if keeps_null_groups { Format::Json } else { relation.key.format };
+    Ok(GroupByStep {
+        is_keyed_by_group: !keeps_null_groups && !has_value_index && is_keyed_by(relation, &group_exprs),
+        keeps_null_groups,
+        key: group_key_layout(select.pos, format, &group_exprs)?,
+        has_value_index,
+        drops_empty_groups: is_view_of_table && !group_exprs.is_empty(),
+        window: select.window.clone(),
+        emits_final: select.emit == Some(Emit::Final),
+        group_exprs,
+        aggregates,
+        having,
+    })
+}
+
 /// Plans a query with grouping or aggregates.
 pub(super) fn plan_grouped(
     sources: &dyn SourceResolver,
@@ -235,11 +298,7 @@ pub(super) fn plan_grouped(
         return error_at(one.pos, message);
     }
     let group_exprs = compile_group_by(sources, select, &relation, &items, is_persistent)?;
-    if group_exprs.is_empty() && is_persistent {
-        return error_at(select.pos, "this aggregation requires GROUP BY, for example: .. GROUP BY customer");
-    }
-    let emits_final = select.emit == Some(Emit::Final);
-    if emits_final && select.window.is_none() {
+    if select.emit == Some(Emit::Final) && select.window.is_none() {
         return error_at(select.pos, "EMIT FINAL requires a window, for example WINDOW TUMBLING (SIZE 1 HOUR)");
     }
     let (has_window, is_table) = (select.window.is_some(), relation.is_table);
@@ -265,17 +324,12 @@ pub(super) fn plan_grouped(
         false => having,
     };
     let aggregates = std::mem::take(&mut grouping.aggregates);
-    if aggregates.is_empty() && is_persistent {
+    if aggregates.is_empty() && is_persistent && !sources.is_view() {
         let message = "GROUP BY requires an aggregate such as COUNT(*); to change the key, use PARTITION BY";
         return error_at(select.pos, message);
     }
-    let keeps_null_groups = select.distinct && select.group_by.is_empty();
-    let is_keyed_by_group = !keeps_null_groups && is_keyed_by(&relation, &group_exprs);
     let keys = group_exprs.iter().enumerate().map(|(at, one)| vec![Expr::column(at, one.ty.clone())]).collect();
-    let format = if keeps_null_groups { Format::Json } else { relation.key.format };
-    let (key, window) = (group_key_layout(select.pos, format, &group_exprs)?, select.window.clone());
-    let group =
-        GroupByStep { group_exprs, is_keyed_by_group, keeps_null_groups, key, aggregates, window, emits_final, having };
+    let group = plan_group_step(sources, select, &relation, group_exprs, aggregates, having)?;
     let (rows, output_exprs, skipped_record_count) = (Vec::new(), Vec::new(), Default::default());
     Ok(Plan {
         relation,

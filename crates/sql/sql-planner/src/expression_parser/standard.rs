@@ -1,0 +1,156 @@
+//! Parses the standard SQL expressions that ksqlDB's dialect lacks: typed literals, `INTERVAL`, `EXTRACT`, `FILTER` and
+//! `OVER`.
+
+use crate::ast::{Expression, ExpressionKind, RowNumber, SortKey};
+use crate::error::{Result, error_at};
+use crate::lexer::TokenType;
+use crate::names::{Identifier, TypeName};
+use crate::parser::{Parser, time_unit_ms};
+
+/// The aggregates that skip a row whose first argument is `NULL`. `FILTER` is implemented by passing them `NULL`.
+const FILTERABLE_AGGREGATES: [&str; 13] = [
+    "AVG",
+    "CORRELATION",
+    "COUNT",
+    "COUNT_DISTINCT",
+    "HISTOGRAM",
+    "MAX",
+    "MIN",
+    "STDDEV_SAMP",
+    "STDDEV_SAMPLE",
+    "SUM",
+    "SUM_LIST",
+    "TOPK",
+    "TOPKDISTINCT",
+];
+
+impl Parser {
+    /// Parses a literal that starts with its type, such as `DATE '2026-01-31'`.
+    pub(super) fn parse_typed_literal(&mut self, type_name: &str) -> Result<ExpressionKind> {
+        let pos = self.token_pos();
+        self.advance();
+        let ty = TypeName::Named(Identifier { text: type_name.to_owned(), position: pos });
+        Ok(ExpressionKind::TypedLiteral(self.expect_string("a value")?, ty))
+    }
+
+    /// Parses `INTERVAL '1 day 2 hours'` or `INTERVAL '10' SECOND`.
+    pub(super) fn parse_interval(&mut self) -> Result<ExpressionKind> {
+        self.advance();
+        let pos = self.token_pos();
+        let mut text = self.expect_string("an interval")?.to_uppercase();
+        if let TokenType::Word(unit) = self.peek()
+            && time_unit_ms(unit).is_some()
+        {
+            text = format!("{text} {unit}");
+            self.advance();
+        }
+        match read_interval(&text) {
+            Some((months, millis)) => Ok(ExpressionKind::Interval { months, millis }),
+            None => error_at(
+                pos,
+                "unsupported interval; write whole numbers with units from MILLISECOND to YEAR, as in \
+                 INTERVAL '1 day 2 hours' or INTERVAL '10' SECOND",
+            ),
+        }
+    }
+
+    /// Parses `EXTRACT(field FROM value)` into a call whose first argument is the field's name.
+    pub(super) fn parse_extract(&mut self) -> Result<ExpressionKind> {
+        self.advance();
+        self.expect_symbol("(")?;
+        let pos = self.token_pos();
+        let (TokenType::Word(field) | TokenType::Text(field)) = self.peek().clone() else {
+            return self.expected_token_error("a field, as in EXTRACT(HOUR FROM ts)");
+        };
+        self.advance();
+        self.expect_word("FROM")?;
+        let arguments = vec![Expression { pos, kind: ExpressionKind::Text(field) }, self.parse_expression()?];
+        self.expect_symbol(")")?;
+        Ok(ExpressionKind::Call { name: "EXTRACT".to_owned(), arguments, has_star_argument: false })
+    }
+
+    /// Parses the `FILTER` or `OVER` clause after a function call, if there is one.
+    pub(super) fn parse_call_suffix(&mut self, call: ExpressionKind) -> Result<ExpressionKind> {
+        if *self.peek_nth(1) != TokenType::Symbol("(") {
+            return Ok(call);
+        }
+        let pos = self.token_pos();
+        match call {
+            ExpressionKind::Call { name, arguments, .. } if self.next_is_word("FILTER") => {
+                let filtered = self.parse_filter(name, arguments)?;
+                if self.next_is_word("OVER") { self.parse_call_suffix(filtered) } else { Ok(filtered) }
+            }
+            ExpressionKind::Call { name, arguments, .. } if self.next_is_word("OVER") => {
+                if name != "ROW_NUMBER" || !arguments.is_empty() {
+                    let form = "ROW_NUMBER() OVER (PARTITION BY .. ORDER BY ..)";
+                    return error_at(pos, format!("a continuous query supports only one window function: {form}"));
+                }
+                self.parse_over()
+            }
+            call => Ok(call),
+        }
+    }
+
+    /// Parses `FILTER (WHERE test)`, and returns the call with its first argument replaced by
+    /// `CASE WHEN test THEN argument END`.
+    fn parse_filter(&mut self, name: String, mut arguments: Vec<Expression>) -> Result<ExpressionKind> {
+        let pos = self.token_pos();
+        if !FILTERABLE_AGGREGATES.contains(&name.as_str()) {
+            let supported = FILTERABLE_AGGREGATES.join(", ");
+            return error_at(pos, format!("{name} does not support FILTER; these aggregates do: {supported}"));
+        }
+        self.advance();
+        self.expect_symbol("(")?;
+        self.expect_word("WHERE")?;
+        let test = self.parse_expression()?;
+        self.expect_symbol(")")?;
+        if arguments.is_empty() && name == "COUNT" {
+            arguments.push(Expression { pos, kind: ExpressionKind::Boolean(true) });
+        }
+        if let Some(first) = arguments.first_mut() {
+            let value = Expression { pos: first.pos, kind: std::mem::replace(&mut first.kind, ExpressionKind::Null) };
+            first.kind = ExpressionKind::Case { operand: None, when_clauses: vec![(test, value)], else_result: None };
+        }
+        Ok(ExpressionKind::Call { name, arguments, has_star_argument: false })
+    }
+
+    /// Parses `OVER (PARTITION BY .. ORDER BY ..)`.
+    fn parse_over(&mut self) -> Result<ExpressionKind> {
+        self.advance();
+        self.expect_symbol("(")?;
+        let mut over = RowNumber { partition_by: Vec::new(), order_by: Vec::new(), max_rank: None };
+        if self.eat_words(&["PARTITION", "BY"]) {
+            while over.partition_by.is_empty() || self.eat_symbol(",") {
+                over.partition_by.push(self.parse_expression()?);
+            }
+        }
+        if !self.eat_words(&["ORDER", "BY"]) {
+            return self.expected_token_error("ORDER BY, as in ROW_NUMBER() OVER (PARTITION BY .. ORDER BY ..)");
+        }
+        while over.order_by.is_empty() || self.eat_symbol(",") {
+            let value = self.parse_expression()?;
+            let is_descending = !self.eat_word("ASC") && self.eat_word("DESC");
+            // As in PostgreSQL, `NULL` sorts as the largest value by default.
+            let nulls_first =
+                self.eat_words(&["NULLS", "FIRST"]) || (!self.eat_words(&["NULLS", "LAST"]) && is_descending);
+            over.order_by.push((value, SortKey { is_descending, nulls_first }));
+        }
+        self.expect_symbol(")")?;
+        Ok(ExpressionKind::RowNumber(Box::new(over)))
+    }
+}
+
+/// Converts uppercase text such as `1 DAY 2 HOURS` to months and milliseconds.
+fn read_interval(text: &str) -> Option<(i64, i64)> {
+    let (mut words, mut months, mut millis) = (text.split_whitespace().peekable(), 0_i64, 0_i64);
+    words.peek()?;
+    while let Some(count) = words.next() {
+        let (count, unit) = (count.parse::<i64>().ok()?, words.next()?);
+        match unit.strip_suffix('S').unwrap_or(unit) {
+            "YEAR" => months = months.checked_add(count.checked_mul(12)?)?,
+            "MONTH" => months = months.checked_add(count)?,
+            _ => millis = millis.checked_add(count.checked_mul(i64::try_from(time_unit_ms(unit)?).ok()?)?)?,
+        }
+    }
+    Some((months, millis))
+}

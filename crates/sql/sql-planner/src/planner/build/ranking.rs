@@ -1,0 +1,139 @@
+//! Top-N and deduplication: maintains the first rows of each partition as a table.
+//!
+//! The store holds the rows in order, under the key (partition, `ORDER BY` values, row ID). Of a stream it holds only
+//! the first rows, because no other row can move up. Of a table it holds all rows. Events that tie keep their order of
+//! arrival.
+
+use super::changes::{ASCENDING, EventIds, KeyedRow, RowChange, write_sortable};
+use super::{PlanTopologyBuilder, SerializedKey, StreamOrTable};
+use crate::ast::SortKey;
+use crate::formats::SerdeLayout;
+use crate::planner::relation::Ranking;
+use crate::value::{Row, Value};
+use std::ops::Range;
+use std::sync::Arc;
+use streams_dsl::{Datum, KeyValueStore, Processor, ProcessorContext, Record, TaskError};
+
+type Context<'c, 't> = ProcessorContext<'c, 't, Option<SerializedKey>, Option<Row>>;
+
+impl PlanTopologyBuilder<'_> {
+    pub(super) fn build_ranking(&mut self, ranking: &Ranking) -> StreamOrTable {
+        let partition = ranking.result_width..ranking.result_width + ranking.partition_width;
+        let name = self.next_store_name("ranked");
+        let layout = Arc::new(RankLayout {
+            partition: partition.clone(),
+            sort_keys: ranking.sort_keys.clone(),
+            rank_column: ranking.rank_column,
+            max_rank: ranking.max_rank,
+            key: ranking.key.clone(),
+            rows: self.topology.key_value_store(&name),
+        });
+        let input = self.build_relation(&ranking.input);
+        let changes = self.build_changes(input, 0, move |row: &Row| {
+            let mut key = vec![0];
+            row.0[partition.clone()].iter().for_each(|value| write_sortable(value, ASCENDING, &mut key));
+            Some(KeyedRow { key, row: row.clone() })
+        });
+        let updates = changes
+            .repartition()
+            .process(&[&name], move || TopRows { layout: layout.clone(), ids: EventIds::default() });
+        StreamOrTable::Rows(self.build_result_table(&updates, "top"))
+    }
+}
+
+struct RankLayout {
+    /// The `PARTITION BY` columns. The result's columns precede them, and the `ORDER BY` columns follow them.
+    partition: Range<usize>,
+    sort_keys: Vec<SortKey>,
+    rank_column: usize,
+    max_rank: usize,
+    key: SerdeLayout,
+    rows: KeyValueStore<Vec<u8>, Row>,
+}
+
+impl RankLayout {
+    fn store_key(&self, partition: &[u8], row: &Row, id: &[u8]) -> Vec<u8> {
+        let mut key = partition.to_vec();
+        for (value, order) in row.0[self.partition.end..].iter().zip(&self.sort_keys) {
+            write_sortable(value, *order, &mut key);
+        }
+        key.extend_from_slice(id);
+        key
+    }
+
+    /// Emits `row` as the result at the 0-based position `index`, or deletes that result if `is_present` is false.
+    fn emit(
+        &self,
+        context: &mut Context<'_, '_>,
+        index: usize,
+        mut row: Row,
+        is_present: bool,
+    ) -> Result<(), TaskError> {
+        let rank = Value::BigInt(index as i64 + 1);
+        let mut key = row.0.split_off(self.partition.start);
+        key.truncate(self.partition.len());
+        key.resize(self.key.columns.len(), rank.clone());
+        row.0[self.rank_column] = rank;
+        context.forward(&self.key.encode_without_schema(&key), &is_present.then_some(row))
+    }
+
+    /// Keeps the first event of a partition. The event is stored under the partition's key, so this needs no scan.
+    fn keep_first(&self, context: &mut Context<'_, '_>, partition: &SerializedKey, row: &Row) -> Result<(), TaskError> {
+        let first = context.get(&self.rows, partition)?;
+        if first.is_some_and(|first| self.store_key(&[], &first, &[]) <= self.store_key(&[], row, &[])) {
+            return Ok(());
+        }
+        context.put(&self.rows, partition, Some(row));
+        self.emit(context, 0, row.clone(), true)
+    }
+}
+
+struct TopRows {
+    layout: Arc<RankLayout>,
+    ids: EventIds,
+}
+
+impl Processor<SerializedKey, RowChange> for TopRows {
+    type Key = Option<SerializedKey>;
+    type Value = Option<Row>;
+
+    fn process(
+        &mut self,
+        context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
+        record: Record<'_, SerializedKey, RowChange>,
+    ) -> Result<(), TaskError> {
+        let (layout, change) = (&*self.layout, record.value);
+        let partition = record.key.expect("a row change should have a key");
+        let is_event = change.id.is_none();
+        if let Some(row) = change.new.as_ref().filter(|_| is_event && layout.max_rank == 1) {
+            return layout.keep_first(context, partition, row);
+        }
+        let id = self.ids.id_of(context, &layout.rows, change)?;
+        let key_of = |row: &Row| layout.store_key(partition, row, &id);
+        let (old_key, new_key) = (change.old.as_ref().map(key_of), change.new.as_ref().map(key_of));
+        let before = context.scan_prefix(&layout.rows, partition, None, layout.max_rank);
+        // The key of the last result, if the partition already has all of its results.
+        let last = before.get(layout.max_rank - 1).map(|(key, _)| key);
+        let affects_result = old_key.iter().chain(&new_key).any(|key| last.is_none_or(|last| key <= last));
+        if is_event && !affects_result {
+            return Ok(());
+        }
+        if let Some(removed) = if is_event { last } else { old_key.as_ref() } {
+            context.put(&layout.rows, removed, None);
+        }
+        if let Some(key) = &new_key {
+            context.put(&layout.rows, key, change.new.as_ref());
+        }
+        if !affects_result {
+            return Ok(());
+        }
+        let after = context.scan_prefix(&layout.rows, partition, None, layout.max_rank);
+        for index in 0..before.len().max(after.len()) {
+            let (old, new) = (before.get(index).map(|(_, row)| row), after.get(index).map(|(_, row)| row));
+            if let Some(row) = new.or(old).filter(|_| old != new) {
+                layout.emit(context, index, Row::decode(row).map_err(TaskError::Row)?, new.is_some())?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,171 @@
+//! Compares views with a direct computation over random updates, across aborts and restarts.
+
+use crate::planner::catalog::{Catalog, StatementOutcome};
+use crate::planner::query::PersistentQuery;
+use crate::split_statements;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use streams_dsl::{TestDriver, TestRecord};
+
+/// The columns `g` and `v` of a row.
+type InputRow = (Option<i64>, i64);
+
+fn declare_sources() -> Catalog {
+    let mut catalog = Catalog::new(|| 0);
+    for (kind, name, key) in [("STREAM", "s", "KEY"), ("TABLE", "t", "PRIMARY KEY")] {
+        let with = format!("KAFKA_TOPIC = '{name}', FORMAT = 'JSON'");
+        let declaration = format!("CREATE {kind} {name} (k INT {key}, g BIGINT, v BIGINT) WITH ({with})");
+        catalog.execute(&declaration).expect("the source should be declared");
+    }
+    catalog
+}
+
+fn start_query(catalog: &mut Catalog, statement: &str) -> Arc<PersistentQuery> {
+    match catalog.execute(statement) {
+        Ok(StatementOutcome::StartPersistentQuery(query)) => query,
+        other => panic!("{statement}: {other:?}"),
+    }
+}
+
+/// Returns the JSON value of a result whose value columns are `a`, `b` and `c`.
+fn result_json(columns: [Option<i64>; 3]) -> String {
+    let [a, b, c] = columns.map(|value| value.map_or("null".to_owned(), |value| value.to_string()));
+    format!(r#"{{"A":{a},"B":{b},"C":{c}}}"#)
+}
+
+/// After each record, checks that the view holds the rows that `expected` computes from the rows of `s` and `t`.
+fn check_view(select: &str, expected: impl Fn(&[InputRow], &[InputRow]) -> Vec<[Option<i64>; 3]>) {
+    let query = start_query(&mut declare_sources(), &format!("CREATE MATERIALIZED VIEW m AS {select}"));
+    let mut driver = TestDriver::with_partitions(&query.topology("test").expect("the topology should build"), 3);
+    driver.enable_record_cache();
+    driver.abort_first_attempts();
+    let (mut events, mut table) = (Vec::<InputRow>::new(), BTreeMap::<i64, InputRow>::new());
+    let (mut view, mut seed) = (BTreeMap::<Option<Vec<u8>>, Option<Vec<u8>>>::new(), 1_u32);
+    let mut random = |bound: u32| {
+        seed = seed.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+        i64::from((seed >> 16) % bound)
+    };
+    for step in 0..200 {
+        let (key, row) = (random(8), (Some(random(4)).filter(|group| *group > 0), random(6)));
+        let (topic, is_deletion) = if random(4) == 0 { ("s", false) } else { ("t", random(3) == 0) };
+        if topic == "s" {
+            events.push(row);
+        } else if is_deletion {
+            table.remove(&key);
+        } else {
+            table.insert(key, row);
+        }
+        if query.topics().iter().any(|known| known == topic) {
+            let value = serde_json::json!({ "g": row.0, "v": row.1 }).to_string().into_bytes();
+            let (key, value) = (Some(key.to_string().into_bytes()), (!is_deletion).then_some(value));
+            let record = TestRecord { key, value, ..TestRecord::default() };
+            driver.pipe_record(topic, record).expect("the record should be processed");
+        }
+        view.extend(driver.read_records("M").into_iter().map(|record| (record.key, record.value)));
+        let mut found: Vec<String> = view.values().flatten().map(|row| String::from_utf8_lossy(row).into()).collect();
+        let rows: Vec<InputRow> = table.values().copied().collect();
+        let mut wanted: Vec<String> = expected(&events, &rows).into_iter().map(result_json).collect();
+        found.sort();
+        wanted.sort();
+        assert_eq!(found, wanted, "after step {step}");
+        if step % 40 == 39 {
+            driver.restart().expect("the state should be restored");
+        }
+    }
+}
+
+/// Returns the values of each group, largest first.
+fn sorted_groups(rows: &[InputRow]) -> BTreeMap<Option<i64>, Vec<i64>> {
+    let mut groups = BTreeMap::<Option<i64>, Vec<i64>>::new();
+    rows.iter().for_each(|(group, value)| groups.entry(*group).or_default().push(*value));
+    groups.values_mut().for_each(|values| values.sort_by_key(|value| -value));
+    groups
+}
+
+#[test]
+fn indexed_aggregates_over_a_table_equal_the_batch_result() {
+    check_view("SELECT g, MIN(v) AS a, MAX(v) AS b, COUNT(DISTINCT v) AS c FROM t GROUP BY g", |_, rows| {
+        let aggregate = |values: Vec<i64>| {
+            let distinct = values.iter().collect::<BTreeSet<_>>().len();
+            [values.last().copied(), values.first().copied(), Some(distinct as i64)]
+        };
+        sorted_groups(rows).into_values().map(aggregate).collect()
+    });
+}
+
+#[test]
+fn top_n_of_a_stream_or_table_equals_the_batch_result() {
+    for (source, limit) in [("s", 1), ("s", 3), ("t", 1), ("t", 2)] {
+        let ranked = format!("SELECT *, ROW_NUMBER() OVER (PARTITION BY g ORDER BY v DESC) AS rn FROM {source}");
+        let select = format!("SELECT g + 0 AS a, v AS b, rn AS c FROM ({ranked}) WHERE rn <= {limit}");
+        check_view(&select, |events, rows| {
+            let mut top = Vec::new();
+            for (group, values) in sorted_groups(if source == "s" { events } else { rows }) {
+                top.extend(values.into_iter().zip(1..=limit).map(|(value, rank)| [group, Some(value), Some(rank)]));
+            }
+            top
+        });
+    }
+}
+
+#[test]
+fn unbounded_joins_equal_the_batch_result() {
+    for (kind, keeps_left, keeps_right) in
+        [("INNER", false, false), ("LEFT", true, false), ("RIGHT", false, true), ("FULL", true, true)]
+    {
+        let select = format!("SELECT s.g AS a, s.v AS b, t.v AS c FROM s {kind} JOIN t ON s.g = t.g AND s.v < t.v");
+        check_view(&select, |events, rows| {
+            let is_match =
+                |left: &InputRow, right: &InputRow| left.0.is_some() && left.0 == right.0 && left.1 < right.1;
+            let mut joined = Vec::new();
+            for left in events {
+                let matches: Vec<&InputRow> = rows.iter().filter(|right| is_match(left, right)).collect();
+                joined.extend(matches.iter().map(|right| [left.0, Some(left.1), Some(right.1)]));
+                joined.extend((keeps_left && matches.is_empty()).then_some([left.0, Some(left.1), None]));
+            }
+            let unmatched = rows.iter().filter(|right| keeps_right && !events.iter().any(|left| is_match(left, right)));
+            joined.extend(unmatched.map(|right| [None, None, Some(right.1)]));
+            joined
+        });
+    }
+}
+
+#[test]
+fn count_distinct_keeps_the_state_layout_that_it_was_stored_with() {
+    let layout = |stored: Option<&str>| {
+        let mut catalog = declare_sources();
+        if let Some(stored) = stored {
+            catalog.match_distinct_layout(stored);
+        }
+        let query = start_query(&mut catalog, "CREATE TABLE o AS SELECT g, COUNT(DISTINCT v) AS n FROM s GROUP BY g");
+        query.describe_state_layout().expect("the topology should build")
+    };
+    let (new, old) = (layout(None), layout(Some("groups by BIGINT: COUNT_DISTINCT(BIGINT)\n")));
+    assert!(new.contains("[values-1]"), "{new}");
+    assert!(old.contains("[groups-1]") && !old.contains("values-"), "{old}");
+    assert_eq!(layout(Some(&new)), new);
+}
+
+#[test]
+fn explain_shows_predicates_and_columns() {
+    let statement = "EXPLAIN CREATE TABLE o AS SELECT g, SUM(v) AS total FROM s WHERE v > g GROUP BY g";
+    let Ok(StatementOutcome::Done(text)) = declare_sources().execute(statement) else { panic!("{statement} failed") };
+    let steps: Vec<&str> = text.lines().skip(1).take(4).map(str::trim).collect();
+    let expected =
+        ["Project: G, SUM(V) AS TOTAL", "Aggregate: SUM(V) by [G]", "Filter: (V > G)", "Read S (topic s): G, V"];
+    assert_eq!(steps, expected);
+}
+
+#[test]
+fn all_nexmark_queries_have_a_topology() {
+    let (mut catalog, mut queries) = (Catalog::new(|| 0), 0);
+    for (_, statement) in split_statements(include_str!("../../../../../../bench/sql/nexmark.sql")) {
+        let outcome =
+            catalog.execute(statement).unwrap_or_else(|error| panic!("{}", error.with_statement_text(statement)));
+        if let StatementOutcome::StartPersistentQuery(query) = outcome {
+            query.topology("nexmark").unwrap_or_else(|error| panic!("{statement}: {error}"));
+            queries += 1;
+        }
+    }
+    assert_eq!(queries, 23);
+}

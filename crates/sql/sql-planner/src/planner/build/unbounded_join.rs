@@ -1,0 +1,207 @@
+//! Joins without a time bound.
+//!
+//! The changes of both sides pass through one repartition topic, keyed by the join key. The store holds each row under
+//! the key (join key, side, row ID), so a change reads only the rows that have the same join key. The number of a row's
+//! matches is appended to the stored row. It is kept up to date only on the outer side of an outer join.
+
+use super::changes::{ASCENDING, EventIds, KeyedRow, RowChange, write_sortable, write_terminated};
+use super::{PlanTopologyBuilder, SerializedKey, StreamOrTable};
+use crate::ast::JoinKind;
+use crate::expr::Expr;
+use crate::planner::relation::UnboundedJoin;
+use crate::value::{Row, Value};
+use std::sync::Arc;
+use streams_dsl::{Datum, KStream, KeyValueStore, Processor, ProcessorContext, Record, TaskError};
+
+/// Maximum number of rows that are read from the store at a time.
+const SCAN_BATCH_ROWS: usize = 256;
+/// The first byte of a join key without `NULL` values.
+const MATCHABLE: u8 = 0;
+/// The first byte of a join key that contains `NULL`, and therefore equals no other key.
+const UNMATCHABLE: u8 = 1;
+
+type Context<'c, 't> = ProcessorContext<'c, 't, Option<SerializedKey>, Option<Row>>;
+
+/// A row's ID and columns.
+type IdentifiedRow<'a> = (&'a [u8], &'a [Value]);
+
+impl PlanTopologyBuilder<'_> {
+    pub(super) fn build_unbounded_join(&mut self, join: &UnboundedJoin, is_table: bool) -> StreamOrTable {
+        let is_outer = [JoinKind::Left, JoinKind::Right].map(|kind| join.kind == kind || join.kind == JoinKind::Full);
+        let left = self.build_join_changes(join, 0, is_outer[0]);
+        let right = self.build_join_changes(join, 1, is_outer[1]);
+        let name = self.next_store_name("sides");
+        let layout = Arc::new(JoinLayout {
+            widths: [join.sides[0].columns.len(), join.sides[1].columns.len()],
+            is_outer,
+            is_table,
+            condition: join.condition.clone(),
+            rows: self.topology.key_value_store(&name),
+        });
+        let changes = left.merge(&right).repartition();
+        let results = changes.process(&[&name], move || JoinRows { layout: layout.clone(), ids: EventIds::default() });
+        match is_table {
+            true => StreamOrTable::Rows(self.build_result_table(&results, "joined")),
+            false => StreamOrTable::Events(results),
+        }
+    }
+
+    fn build_join_changes(
+        &mut self,
+        join: &UnboundedJoin,
+        input: u8,
+        is_outer: bool,
+    ) -> KStream<SerializedKey, RowChange> {
+        let side = usize::from(input);
+        let (by, filters) = (join.key_exprs[side].clone(), join.filters[side].clone());
+        let flow = self.build_relation(&join.sides[side]);
+        self.build_changes(flow, input, move |row: &Row| {
+            if !filters.iter().all(|test| test.is_true(&row.0)) {
+                return None;
+            }
+            let mut key = vec![MATCHABLE];
+            for value in by.iter().map(|one| one.eval_or_null(&row.0)) {
+                if value.is_null() {
+                    key[0] = UNMATCHABLE;
+                }
+                write_sortable(&value, ASCENDING, &mut key);
+            }
+            (is_outer || key[0] == MATCHABLE).then(|| KeyedRow { key, row: row.clone() })
+        })
+    }
+}
+
+/// Each array has the left side first.
+struct JoinLayout {
+    widths: [usize; 2],
+    /// Whether the side's rows are also emitted if they have no match.
+    is_outer: [bool; 2],
+    is_table: bool,
+    condition: Option<Expr>,
+    rows: KeyValueStore<Vec<u8>, Row>,
+}
+
+/// Orders a pair as (left, right). `own` belongs to `side`.
+fn by_side<T>(side: usize, own: T, other: T) -> [T; 2] {
+    if side == 0 { [own, other] } else { [other, own] }
+}
+
+impl JoinLayout {
+    /// Concatenates two rows. A missing row is passed as an empty one, and is padded with `NULL`.
+    fn combine(&self, [left, right]: [&[Value]; 2]) -> Row {
+        let mut row = Vec::with_capacity(self.widths[0] + self.widths[1]);
+        row.extend_from_slice(left);
+        row.resize(self.widths[0], Value::Null);
+        row.extend_from_slice(right);
+        row.resize(self.widths[0] + self.widths[1], Value::Null);
+        Row(row)
+    }
+
+    /// Emits or deletes the result for the rows with the given IDs.
+    fn emit(
+        &self,
+        context: &mut Context<'_, '_>,
+        join_key: &[u8],
+        ids: [Option<&[u8]>; 2],
+        row: Option<Row>,
+    ) -> Result<(), TaskError> {
+        let key = self.is_table.then(|| {
+            let mut key = join_key.to_vec();
+            for id in ids {
+                key.push(u8::from(id.is_some()));
+                write_terminated(id.unwrap_or_default(), &mut key);
+            }
+            key
+        });
+        context.forward(&key, &row)
+    }
+
+    /// Emits the result of a row without a match, or deletes that result if `is_present` is false.
+    fn emit_unmatched(
+        &self,
+        context: &mut Context<'_, '_>,
+        join_key: &[u8],
+        side: usize,
+        (id, row): IdentifiedRow<'_>,
+        is_present: bool,
+    ) -> Result<(), TaskError> {
+        let row = is_present.then(|| self.combine(by_side(side, row, &[][..])));
+        self.emit(context, join_key, by_side(side, Some(id), None), row)
+    }
+
+    /// Joins a change with each stored row of the other side. Returns the number of matches of the old row and of the
+    /// new row.
+    fn join_change(
+        &self,
+        context: &mut Context<'_, '_>,
+        join_key: &[u8],
+        id: &[u8],
+        change: &RowChange,
+    ) -> Result<(i64, i64), TaskError> {
+        let (side, other_side) = (usize::from(change.input), usize::from(1 - change.input));
+        let prefix = [join_key, &[1 - change.input][..]].concat();
+        let (mut totals, mut after) = ((0, 0), None::<Vec<u8>>);
+        loop {
+            let mut batch = context.scan_prefix(&self.rows, &prefix, after.as_deref(), SCAN_BATCH_ROWS);
+            for (key, stored) in &batch {
+                let Row(mut other) = Row::decode(stored).map_err(TaskError::Row)?;
+                let matches = other.pop().and_then(|count| count.as_i64()).expect("a stored row should have a count");
+                let other_id = &key[prefix.len()..];
+                let joined = |row: &Option<Row>| {
+                    let row = self.combine(by_side(side, &row.as_ref()?.0[..], &other[..]));
+                    self.condition.as_ref().is_none_or(|test| test.is_true(&row.0)).then_some(row)
+                };
+                let (old, new) = (joined(&change.old), joined(&change.new));
+                let (lost, gained) = (i64::from(old.is_some()), i64::from(new.is_some()));
+                totals = (totals.0 + lost, totals.1 + gained);
+                if self.is_outer[other_side] && lost != gained {
+                    let remaining = matches - lost + gained;
+                    if matches == 0 || remaining == 0 {
+                        self.emit_unmatched(context, join_key, other_side, (other_id, &other[..]), remaining == 0)?;
+                    }
+                    other.push(Value::BigInt(remaining));
+                    context.put(&self.rows, key, Some(&Row(other)));
+                }
+                if lost + gained > 0 {
+                    self.emit(context, join_key, by_side(side, Some(id), Some(other_id)), new)?;
+                }
+            }
+            if batch.len() < SCAN_BATCH_ROWS {
+                return Ok(totals);
+            }
+            after = batch.pop().map(|(key, _)| key);
+        }
+    }
+}
+
+struct JoinRows {
+    layout: Arc<JoinLayout>,
+    ids: EventIds,
+}
+
+impl Processor<SerializedKey, RowChange> for JoinRows {
+    type Key = Option<SerializedKey>;
+    type Value = Option<Row>;
+
+    fn process(
+        &mut self,
+        context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
+        record: Record<'_, SerializedKey, RowChange>,
+    ) -> Result<(), TaskError> {
+        let (layout, change) = (&*self.layout, record.value);
+        let (join_key, side) = (record.key.expect("a row change should have a key"), usize::from(change.input));
+        let id = self.ids.id_of(context, &layout.rows, change)?;
+        let (mut old_matches, mut new_matches) = (0, 0);
+        if join_key[0] == MATCHABLE {
+            (old_matches, new_matches) = layout.join_change(context, join_key, &id, change)?;
+            let stored = change.new.as_ref().map(|row| Row([&row.0[..], &[Value::BigInt(new_matches)][..]].concat()));
+            context.put(&layout.rows, &[&join_key[..], &[change.input][..], &id[..]].concat(), stored.as_ref());
+        }
+        let was_unmatched = change.old.as_ref().filter(|_| old_matches == 0);
+        let is_unmatched = change.new.as_ref().filter(|_| new_matches == 0);
+        match is_unmatched.or(was_unmatched).filter(|_| layout.is_outer[side]) {
+            Some(row) => layout.emit_unmatched(context, join_key, side, (&id[..], &row.0[..]), is_unmatched.is_some()),
+            None => Ok(()),
+        }
+    }
+}

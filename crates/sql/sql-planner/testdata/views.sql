@@ -1,0 +1,150 @@
+-- Materialized views, and the standard SQL features of continuous queries.
+
+# aggregates without GROUP BY, with FILTER
+CREATE STREAM s (v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
+CREATE TABLE t AS SELECT COUNT(*) AS n, COUNT(*) FILTER (WHERE v > 1) AS big, SUM(v) FILTER (WHERE v > 1) AS total FROM s;
+CREATE MATERIALIZED VIEW m AS SELECT SUM(v) FILTER (WHERE v > 1) AS total, AVG(v) IS NULL AS unknown FROM s;
+< s null {"v":null}
+< s null {"v":5}
+> T "#" {"N":1,"BIG":0,"TOTAL":0}
+> T "#" {"N":2,"BIG":1,"TOTAL":5}
+> M "#" {"TOTAL":null,"UNKNOWN":true}
+> M "#" {"TOTAL":5,"UNKNOWN":false}
+
+# COUNT(DISTINCT) over a stream ignores NULL and counts each tumbling window separately
+CREATE STREAM s (k STRING KEY, v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
+CREATE TABLE t AS SELECT k, COUNT(DISTINCT v) AS n FROM s GROUP BY k;
+CREATE TABLE w AS SELECT k, COUNT(DISTINCT v) AS n FROM s WINDOW TUMBLING (SIZE 1 SECOND) GROUP BY k;
+< s "a" {"v":1} @10
+< s "a" {"v":1} @20
+< s "a" {"v":null} @30
+< s "a" {"v":1} @1000
+< s "a" {"v":2} @1010
+> T "a" {"N":1} @10
+> T "a" {"N":1} @20
+> T "a" {"N":1} @30
+> T "a" {"N":1} @1000
+> T "a" {"N":2} @1010
+> W "a" {"N":1} @10
+> W "a" {"N":1} @20
+> W "a" {"N":1} @30
+> W "a" {"N":1} @1000
+> W "a" {"N":2} @1010
+
+# MIN, MAX and COUNT(DISTINCT) over a table follow updates and deletions
+CREATE TABLE t (k INT PRIMARY KEY, g STRING, v INT) WITH (KAFKA_TOPIC = 't', VALUE_FORMAT = 'JSON');
+CREATE MATERIALIZED VIEW m AS SELECT g, MIN(v) AS lo, MAX(v) AS hi, COUNT(DISTINCT v) AS n FROM t GROUP BY 1;
+< t 1 {"g":"a","v":5}
+< t 2 {"g":"a","v":9}
+< t 2 {"g":"a","v":5}
+< t 1 null
+< t 2 {"g":null,"v":null}
+> M "a" {"LO":5,"HI":5,"N":1}
+> M "a" {"LO":5,"HI":9,"N":2}
+> M "a" {"LO":5,"HI":5,"N":1}
+> M "a" {"LO":5,"HI":5,"N":1}
+> M "a" null
+> M null {"LO":null,"HI":null,"N":0}
+
+# deduplication keeps the first row in the given order
+CREATE STREAM s (k STRING, v INT, at INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
+CREATE TABLE t AS SELECT k, v FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY k ORDER BY at DESC NULLS LAST) AS rn FROM s) WHERE rn = 1;
+< s null {"k":"a","v":1,"at":5}
+< s null {"k":"a","v":2,"at":4}
+< s null {"k":"a","v":3,"at":null}
+< s null {"k":"a","v":4,"at":6}
+> T "a" {"V":1}
+> T "a" {"V":4}
+
+# top-N over a table refills a rank after a deletion
+CREATE TABLE t (k INT PRIMARY KEY, v INT) WITH (KAFKA_TOPIC = 't', VALUE_FORMAT = 'JSON');
+CREATE TABLE top AS SELECT rn, v FROM (SELECT v, ROW_NUMBER() OVER (ORDER BY v DESC) AS rn FROM t) WHERE rn <= 2;
+< t 1 {"v":10}
+< t 2 {"v":20}
+< t 3 {"v":5}
+< t 2 null
+< t 3 null
+> TOP 1 {"V":10}
+> TOP 1 {"V":20}
+> TOP 2 {"V":10}
+> TOP 1 {"V":10}
+> TOP 2 {"V":5}
+> TOP 2 null
+
+# top-N of each window
+CREATE STREAM s (k STRING) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
+CREATE TABLE top AS SELECT at, k, n FROM (
+  SELECT k, WINDOWSTART AS at, COUNT(*) AS n, ROW_NUMBER() OVER (PARTITION BY WINDOWSTART ORDER BY COUNT(*) DESC, k) AS rn
+  FROM s WINDOW TUMBLING (SIZE 1 SECOND) GROUP BY k) WHERE rn < 2;
+< s null {"k":"a"} @1
+< s null {"k":"b"} @2
+< s null {"k":"b"} @3
+< s null {"k":"a"} @1000
+> TOP 0 {"K":"a","N":1} @1
+> TOP 0 {"K":"b","N":2} @3
+> TOP 1000 {"K":"a","N":1} @1000
+
+# a stream-stream join without a time bound
+CREATE STREAM a (id INT, lo INT, hi INT) WITH (KAFKA_TOPIC = 'a', VALUE_FORMAT = 'JSON');
+CREATE STREAM b (id INT, v INT) WITH (KAFKA_TOPIC = 'b', VALUE_FORMAT = 'JSON');
+CREATE STREAM j AS SELECT a.id, v FROM a, b WHERE a.id = b.id AND v BETWEEN lo AND hi AND v <> 3;
+< b null {"id":1,"v":2}
+< b null {"id":1,"v":3}
+< b null {"id":null,"v":2}
+< a null {"id":null,"lo":0,"hi":5}
+< a null {"id":1,"lo":0,"hi":5} @900000000
+< b null {"id":1,"v":6} @900000001
+< b null {"id":1,"v":2} @900000002
+> J null {"ID":1,"V":2} @900000000
+> J null {"ID":1,"V":2} @900000002
+
+# intervals, DATE_TRUNC and EXTRACT
+CREATE STREAM s (ts TIMESTAMP) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
+CREATE STREAM t AS SELECT
+  ts + INTERVAL '1 month' = TIMESTAMP '2024-02-29 10:20:30.5' AS a,
+  DATE '2024-02-07' - INTERVAL '7' DAY = DATE_TRUNC('day', ts) AS b,
+  DATE_TRUNC('week', ts) = DATE '2024-01-29' AS c,
+  DATE_TRUNC('quarter', ts) = TIMESTAMPTZ '2024-01-01' AS d,
+  EXTRACT(SECOND FROM ts)::TEXT AS e, EXTRACT(DOW FROM ts)::INT4 AS f, MOD(EXTRACT(HOUR FROM ts)::INT8, 4) AS g
+  FROM s;
+< s null {"ts":1706696430500}
+> T null {"A":true,"B":true,"C":true,"D":true,"E":"30.500","F":3,"G":2}
+
+# dotted fields, lowercase quoted names and three-valued logic
+CREATE STREAM s (p STRUCT<q STRUCT<r INT>, n INT>) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
+CREATE MATERIALIZED VIEW m AS SELECT p.q.r, s.p.n AS n2, "p"."n" > 1 AS big FROM "s" WHERE NOT (p.q.r > 5);
+< s null {"p":{"q":{"r":1},"n":null}}
+< s null {"p":{"q":{"r":null},"n":2}}
+< s null {"p":{"q":{"r":2},"n":2}}
+> M null {"R":1,"N2":null,"BIG":null}
+> M null {"R":2,"N2":2,"BIG":true}
+
+# creating and dropping views
+CREATE STREAM s (k INT KEY, v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
+CREATE MATERIALIZED VIEW m AS SELECT v AS x, COUNT(*) AS n FROM s GROUP BY x;
+CREATE MATERIALIZED VIEW IF NOT EXISTS m AS SELECT v FROM s;
+CREATE MATERIALIZED VIEW m AS SELECT v FROM s;
+! M already exists
+DROP MATERIALIZED VIEW s;
+! S is not a materialized view; use DROP STREAM S
+DROP MATERIALIZED VIEW m;
+DROP MATERIALIZED VIEW IF EXISTS m;
+DROP MATERIALIZED VIEW m;
+! materialized view M does not exist
+
+# unsupported forms
+CREATE STREAM s (v INT, ts TIMESTAMP) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
+CREATE VIEW m AS SELECT v FROM s;
+! line 1:8: syntax error: expected STREAM or TABLE, found VIEW. Supported form: CREATE MATERIALIZED VIEW
+CREATE MATERIALIZED VIEW m AS SELECT v, ROW_NUMBER() OVER (ORDER BY v) AS rn FROM s;
+! WHERE rn <= 10
+CREATE MATERIALIZED VIEW m AS SELECT SUM(v) OVER (ORDER BY v) AS total FROM s;
+! supports only one window function
+CREATE MATERIALIZED VIEW m AS SELECT COLLECT_LIST(v) FILTER (WHERE v > 1) AS items FROM s;
+! COLLECT_LIST does not support FILTER
+CREATE MATERIALIZED VIEW m AS SELECT ts + INTERVAL '1.5 days' AS later FROM s;
+! unsupported interval
+CREATE MATERIALIZED VIEW m AS SELECT DATE_TRUNC('fortnight', ts) AS start FROM s;
+! does not support fortnight
+CREATE MATERIALIZED VIEW m AS SELECT v FROM s WHERE ts > TIMESTAMP 'soon';
+! 'soon' is not a valid TIMESTAMP
