@@ -276,7 +276,9 @@ impl Parser {
 
     /// Appends the form of the statement whose first token has the index `start` to a syntax error.
     fn with_supported_form(&self, mut error: SqlError, start: usize) -> SqlError {
-        let is_word = |at: usize, word: &str| matches!(self.tokens.get(at).map(|token| &token.kind), Some(TokenType::Word(found)) if found == word);
+        let is_word = |at: usize, word: &str| {
+            self.tokens.get(at).is_some_and(|token| matches!(&token.kind, TokenType::Word(found) if found == word))
+        };
         let starts_with = |words: &[&str]| words.iter().enumerate().all(|(at, word)| is_word(start + at, word));
         let has_reached_query = (start..self.next).any(|at| is_word(at, "SELECT"));
         if error.message.starts_with("syntax error")

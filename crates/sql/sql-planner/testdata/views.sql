@@ -2,7 +2,8 @@
 
 # aggregates without GROUP BY, with FILTER
 CREATE STREAM s (v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
-CREATE TABLE t AS SELECT COUNT(*) AS n, COUNT(*) FILTER (WHERE v > 1) AS big, SUM(v) FILTER (WHERE v > 1) AS total FROM s;
+CREATE TABLE t AS SELECT COUNT(*) AS n, COUNT(*) FILTER (WHERE v > 1) AS big,
+  SUM(v) FILTER (WHERE v > 1) AS total FROM s;
 CREATE MATERIALIZED VIEW m AS SELECT SUM(v) FILTER (WHERE v > 1) AS total, AVG(v) IS NULL AS unknown FROM s;
 < s null {"v":null}
 < s null {"v":5}
@@ -48,7 +49,8 @@ CREATE MATERIALIZED VIEW m AS SELECT g, MIN(v) AS lo, MAX(v) AS hi, COUNT(DISTIN
 
 # deduplication keeps the first row in the given order
 CREATE STREAM s (k STRING, v INT, at INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
-CREATE TABLE t AS SELECT k, v FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY k ORDER BY at DESC NULLS LAST) AS rn FROM s) WHERE rn = 1;
+CREATE TABLE t AS SELECT k, v
+  FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY k ORDER BY at DESC NULLS LAST) AS rn FROM s) WHERE rn = 1;
 < s null {"k":"a","v":1,"at":5}
 < s null {"k":"a","v":2,"at":4}
 < s null {"k":"a","v":3,"at":null}
@@ -74,7 +76,8 @@ CREATE TABLE top AS SELECT rn, v FROM (SELECT v, ROW_NUMBER() OVER (ORDER BY v D
 # top-N of each window
 CREATE STREAM s (k STRING) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
 CREATE TABLE top AS SELECT at, k, n FROM (
-  SELECT k, WINDOWSTART AS at, COUNT(*) AS n, ROW_NUMBER() OVER (PARTITION BY WINDOWSTART ORDER BY COUNT(*) DESC, k) AS rn
+  SELECT k, WINDOWSTART AS at, COUNT(*) AS n,
+    ROW_NUMBER() OVER (PARTITION BY WINDOWSTART ORDER BY COUNT(*) DESC, k) AS rn
   FROM s WINDOW TUMBLING (SIZE 1 SECOND) GROUP BY k) WHERE rn < 2;
 < s null {"k":"a"} @1
 < s null {"k":"b"} @2

@@ -315,7 +315,8 @@ impl QueryRunner {
     /// Fails if there is no query with this ID.
     pub fn explain(&self, id: &str) -> Result<String, Error> {
         let found = self.running.iter().find(|(known, _)| known.eq_ignore_ascii_case(id));
-        found.ok_or_else(|| query_not_found(id))?.1.query.describe_state_layout().map_err(Error::other)
+        let query = &found.ok_or_else(|| query_not_found(id))?.1.query;
+        Ok(format!("{}\n{}", query.describe_plan(), query.describe_state_layout().map_err(Error::other)?))
     }
 
     /// Waits until each currently running query has stopped, or has failed and will not be restarted.

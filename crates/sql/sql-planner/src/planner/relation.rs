@@ -147,8 +147,8 @@ impl Relation {
                 return Relation::from_queries(sources, from, is_persistent);
             }
             let source = sources.source(from)?;
-            let alias = from.alias.as_ref().unwrap_or(&from.name);
-            let relation = Relation::from_source(source, &alias.text);
+            let alias = from.alias.as_ref().map_or(&source.name, |alias| &alias.text);
+            let relation = Relation::from_source(source.clone(), alias);
             if from.latest_window_only { relation.latest_window_per_key(from.name.position) } else { Ok(relation) }
         };
         let mut relation = one(from)?;

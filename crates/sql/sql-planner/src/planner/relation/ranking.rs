@@ -38,8 +38,8 @@ impl Select {
         })
     }
 
-    /// If `WHERE` bounds a `ROW_NUMBER` of the subquery after `FROM`, returns a copy of this query in which the subquery
-    /// knows the bound.
+    /// If `WHERE` bounds a `ROW_NUMBER` of the subquery after `FROM`, returns a copy of this query in which the
+    /// subquery knows the bound.
     pub(crate) fn with_rank_bound(&self) -> Option<Box<Select>> {
         let [inner] = &self.from.queries[..] else { return None };
         let (at, name, _) = inner.row_number().filter(|(_, _, over)| over.max_rank.is_none())?;
