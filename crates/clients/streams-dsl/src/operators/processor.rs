@@ -149,6 +149,14 @@ impl<K: Value, V: 'static> ProcessorContext<'_, '_, K, V> {
             .collect()
     }
 
+    /// Returns the time by which the task closes windows: its watermark if it tracks event time, and otherwise the
+    /// stream time. Use it to expire state that belongs to a window.
+    #[must_use]
+    pub fn window_time(&self) -> Timestamp {
+        let clock = self.context.operator_time.clocks().map_or(STREAM_TIME, |clocks| clocks.watermark());
+        Timestamp(self.context.operator_clocks[clock])
+    }
+
     /// Returns the serialized keys and values of the first `limit` entries whose serialized key starts with `prefix`,
     /// in key order. To continue a scan, pass the last key that it returned as `after`.
     ///

@@ -158,7 +158,7 @@ impl ValueIndexer {
 
     /// Deletes the entries of the windows that no longer accept records.
     fn expire(&mut self, context: &mut Context<'_, '_>, size_ms: i64, grace_ms: i64) {
-        let boundary = context.stream_time().0.saturating_sub(grace_ms).max(0) / size_ms * size_ms;
+        let boundary = context.window_time().0.saturating_sub(grace_ms).max(0) / size_ms * size_ms;
         if boundary <= self.expired_before {
             return;
         }
