@@ -308,7 +308,7 @@ impl QueryRunner {
         running.chain(failed).collect()
     }
 
-    /// Describes a query's topology and state stores.
+    /// Describes a query's plan, topology and state stores.
     ///
     /// # Errors
     ///

@@ -47,10 +47,17 @@ impl PlanTopologyBuilder<'_> {
             calls.push(IndexedCall { call: call.reading_columns_from(column), index, column });
             arguments.extend(call.arguments.iter().cloned());
         }
-        let changes = self.build_changes(flow, 0, move |row: &Row| {
-            let key = key_of(row)?;
-            Some(KeyedRow { key, row: Row(arguments.iter().map(|one| one.eval_or_null(&row.0)).collect()) })
-        });
+        let evaluate = move |row: &Row| Row(arguments.iter().map(|one| one.eval_or_null(&row.0)).collect());
+        let changes = match flow {
+            // An event without a group gets a null key, so that it is dropped and counted as in any other aggregation.
+            StreamOrTable::Events(events) => events.flat_map(move |_, row: &Option<Row>| {
+                let row = row.as_ref()?;
+                Some((key_of(row), RowChange { input: 0, id: None, old: None, new: Some(evaluate(row)) }))
+            }),
+            rows @ StreamOrTable::Rows(_) => {
+                self.build_changes(rows, 0, move |row: &Row| Some(KeyedRow { key: key_of(row)?, row: evaluate(row) }))
+            }
+        };
         let (name, calls) = (self.next_store_name("values"), Arc::new(calls));
         let millis = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
         let window = group.window.as_ref().map(|window| match window.window_kind {
@@ -185,7 +192,9 @@ impl Processor<SerializedKey, RowChange> for ValueIndexer {
         context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
         record: Record<'_, SerializedKey, RowChange>,
     ) -> Result<(), TaskError> {
-        let group = record.key.expect("a row change should have a key");
+        let Some(group) = record.key else {
+            return context.forward_borrowed(None, &None, record.timestamp, record.headers);
+        };
         let mut prefix = Vec::with_capacity(group.len() + 16);
         if let Some((size_ms, grace_ms)) = self.window {
             self.expire(context, size_ms, grace_ms);
