@@ -362,6 +362,8 @@ impl Worker {
         let outcome =
             self.failure_tracker.catch_panic(id, || task.process(&self.shared.topology, globals, now, limit, skipped));
         self.failure_tracker.record_outcome(&outcome, task.last_processed);
+        // The limit applies to the results of one record. A watermark may close any number of windows.
+        task.task.output().set_size_limit(None);
         let count = outcome?;
         let written = task.task.output().records().len();
         let released = match &mut self.event_time {

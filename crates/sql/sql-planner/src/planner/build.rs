@@ -21,9 +21,9 @@ use streams_dsl::{
 };
 use types::Timestamp;
 
-mod partitioning;
 mod changes;
 mod indexed_groups;
+mod partitioning;
 mod ranking;
 mod subqueries;
 #[cfg(test)]
@@ -120,14 +120,8 @@ pub(crate) fn add_plan_to_topology(
         let topics = plan.relation.topics().into_iter();
         topology.track_event_time(topics.filter(|topic| !plan.relation.is_triggered_by_topic(topic)).collect());
     }
-    match (PlanTopologyBuilder {
-        topology,
-        stores: 0,
-        is_inside_join: false,
-        partitioning,
-        has_stream_join: false,
-    })
-    .build_plan(plan)
+    match (PlanTopologyBuilder { topology, stores: 0, is_inside_join: false, partitioning, has_stream_join: false })
+        .build_plan(plan)
     {
         ResultRows::StreamOrTable(StreamOrTable::Events(events)) => end.consume(&events),
         ResultRows::StreamOrTable(StreamOrTable::Rows(rows)) => end.consume(&rows.to_stream()),

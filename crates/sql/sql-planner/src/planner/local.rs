@@ -132,7 +132,10 @@ impl LocalQueryRunner {
         let (task, counters) = (&mut self.tasks[id], &self.query.plan.skipped_record_count);
         task.output().set_size_limit(Some(crate::limits::PUSH_RESULTS_BYTES_MAX));
         let run = || task.process(&self.global_stores, topic, incoming, now);
-        match crate::skipped::count_failed_expressions(counters, run) {
+        let outcome = crate::skipped::count_failed_expressions(counters, run);
+        // The limit applies to the results of one record. A watermark may close any number of windows.
+        task.output().set_size_limit(None);
+        match outcome {
             Err(TaskError::Record(_)) => counters.add(streams_dsl::SkipReason::Unreadable, 1),
             outcome => outcome?,
         }
