@@ -1,0 +1,104 @@
+//! Gives aggregates and window functions PostgreSQL's result types. DataFusion's vectorized accumulators still do the
+//! work; only their inputs and results are converted.
+
+use super::datetime::INTERVAL;
+use super::error::unsupported;
+use super::functions::approximate;
+use super::kernel::Typed;
+use super::numbers::{self, Arithmetic, INEXACT_SCALE, MAX_DIGITS, decimal_type, digits_and_scale};
+use super::operators::arithmetic;
+use super::types::{Kind, TEXT};
+use datafusion::arrow::datatypes::DataType;
+use datafusion::common::{DFSchema, Result};
+use datafusion::functions_aggregate::count::count_udaf;
+use datafusion::functions_aggregate::sum::sum_udaf;
+use datafusion::logical_expr::{AggregateUDF, Expr, WindowFunctionDefinition};
+use std::sync::Arc;
+
+/// The functions whose calls [`plan`] converts.
+pub(super) const CONVERTED: &str = "avg dense_rank grouping lag lead ntile rank row_number stddev stddev_pop \
+                                    stddev_samp string_agg sum var_pop var_samp";
+
+/// The digits that a sum needs in addition to those of its input.
+const SUM_DIGITS: i32 = 10;
+
+/// Converts a call of the aggregate or window function `name` with the arguments `args`.
+pub(super) fn plan(call: Expr, name: &str, args: &[Expr], schema: &DFSchema) -> Result<Expr> {
+    let input = || args.first().map(|arg| Typed::of(arg.clone(), schema)).transpose();
+    let planned = match (name, input()?) {
+        ("sum", Some(input)) if args.len() == 1 => sum(&call, input)?,
+        ("avg", Some(input)) if args.len() == 1 => average(&call, input)?,
+        ("ntile", _) => Typed { expr: call, ty: DataType::UInt64 }.arrow_cast(&DataType::Int32),
+        ("lag" | "lead", _) if args.iter().skip(1).any(Expr::any_column_refs) => {
+            return unsupported(&format!("a variable offset or default in {name}"), "Use a constant, or COALESCE.");
+        }
+        ("string_agg", Some(input)) => {
+            Typed::of(with_input(&call, None, input.coerce(&TEXT)?.expr), schema)?.arrow_cast(&TEXT)
+        }
+        ("stddev" | "stddev_pop" | "var" | "var_pop", Some(input)) => {
+            let is_exact = input.kind() != Kind::Float;
+            let expr = with_input(&call, None, input.coerce(&DataType::Float64)?.expr);
+            let result = Typed { expr, ty: DataType::Float64 };
+            if is_exact { approximate(result)? } else { result }
+        }
+        _ => Typed::of(call, schema)?,
+    };
+    Ok(planned.expr)
+}
+
+/// Copies a call with another first argument and, optionally, another function.
+fn with_input(call: &Expr, function: Option<Arc<AggregateUDF>>, input: Expr) -> Expr {
+    let mut call = call.clone();
+    let first = match &mut call {
+        Expr::AggregateFunction(aggregate) => {
+            if let Some(function) = function {
+                aggregate.func = function;
+            }
+            aggregate.params.args.first_mut()
+        }
+        Expr::WindowFunction(window) => {
+            if let Some(function) = function {
+                window.fun = WindowFunctionDefinition::AggregateUDF(function);
+            }
+            window.params.args.first_mut()
+        }
+        _ => None,
+    };
+    if let Some(first) = first {
+        *first = input;
+    }
+    call
+}
+
+/// Sums in a type that is wide enough, because DataFusion's sums wrap around.
+fn sum(call: &Expr, input: Typed) -> Result<Typed> {
+    let total = |input: Typed, ty: DataType| Typed { expr: with_input(call, Some(sum_udaf()), input.expr), ty };
+    let (digits, scale) = digits_and_scale(&input.ty);
+    let exact = decimal_type(digits + SUM_DIGITS, scale);
+    Ok(match input.kind() {
+        Kind::Integer if input.ty != DataType::Int64 => total(input, DataType::Int64),
+        Kind::Integer | Kind::Numeric if digits + scale + SUM_DIGITS <= MAX_DIGITS => {
+            total(input.arrow_cast(&decimal_type(digits, scale)), exact)
+        }
+        Kind::Numeric => {
+            let wide = DataType::Decimal256(76, scale as i8);
+            total(input.arrow_cast(&wide), wide.clone()).arrow_cast(&exact)
+        }
+        Kind::Interval => total(input, INTERVAL),
+        _ => total(input.coerce(&DataType::Float64)?, DataType::Float64),
+    })
+}
+
+/// Divides the sum by the count. DataFusion's average is a float for integers, and is truncated for decimals.
+fn average(call: &Expr, input: Typed) -> Result<Typed> {
+    let count = Typed { expr: with_input(call, Some(count_udaf()), input.expr.clone()), ty: DataType::Int64 };
+    let (kind, (digits, scale)) = (input.kind(), digits_and_scale(&input.ty));
+    let total = sum(call, input)?;
+    if !matches!(kind, Kind::Integer | Kind::Numeric) {
+        return arithmetic(Arithmetic::Divide, total, count);
+    }
+    // The average of any bigints must fit, so it gives up one place.
+    let places = if kind == Kind::Integer { INEXACT_SCALE.min(MAX_DIGITS - digits) } else { INEXACT_SCALE.max(scale) };
+    let (total, count) = (total.into_numeric()?, count.into_numeric()?);
+    Ok(numbers::wide_arithmetic(Arithmetic::Divide, total, count, decimal_type(digits, places)))
+}

@@ -1,0 +1,132 @@
+//! Plans expressions with PostgreSQL's types.
+//!
+//! DataFusion passes the schema to an expression planner only for operators and function calls. The syntax rewrite
+//! therefore wraps the other expressions that depend on types in a call of [`RESOLVE`], which is replaced here.
+
+use super::error::unsupported;
+use super::kernel::Typed;
+use super::operators::{self, compare, exactly};
+use super::types::{Kind, TEXT, comparable, unify};
+use super::{aggregates, functions, numbers, strings};
+use datafusion::arrow::datatypes::DataType;
+use datafusion::common::{DFSchema, Result, ScalarValue};
+use datafusion::logical_expr::expr::InList;
+use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr, RawScalarExpr};
+use datafusion::logical_expr::{Between, Case, Expr, Like, Operator};
+
+/// The function that marks an expression for [`PostgresExpressions`].
+pub(super) const RESOLVE: &str = "resolve_types";
+
+#[derive(Debug)]
+pub(super) struct PostgresExpressions;
+
+impl ExprPlanner for PostgresExpressions {
+    fn plan_binary_op(&self, raw: RawBinaryExpr, schema: &DFSchema) -> Result<PlannerResult<RawBinaryExpr>> {
+        operators::plan(raw, schema)
+    }
+
+    fn plan_scalar(&self, raw: RawScalarExpr, schema: &DFSchema) -> Result<PlannerResult<RawScalarExpr>> {
+        if raw.func.name() == RESOLVE {
+            let [expr]: [Expr; 1] = exactly(raw.args)?;
+            resolve(expr.unalias(), schema).map(PlannerResult::Planned)
+        } else if functions::is_planned(raw.func.name()) {
+            functions::plan(&raw.func, raw.args, schema).map(PlannerResult::Planned)
+        } else {
+            Ok(PlannerResult::Original(raw))
+        }
+    }
+}
+
+fn resolve(expr: Expr, schema: &DFSchema) -> Result<Expr> {
+    let typed = |expr: Expr| Typed::of(expr, schema);
+    Ok(match expr {
+        Expr::Literal(value, _) => number(value)?,
+        Expr::Cast(cast) => typed(*cast.expr)?.cast(cast.field.data_type())?.expr,
+        Expr::Negative(value) => match typed(*value)? {
+            value if value.kind() == Kind::Unknown => value.cast(&DataType::Int32)?.expr,
+            value => numbers::negate(value).expr,
+        },
+        Expr::BinaryExpr(binary) if matches!(binary.op, Operator::IsDistinctFrom | Operator::IsNotDistinctFrom) => {
+            compare(typed(*binary.left)?, binary.op, typed(*binary.right)?)?
+        }
+        Expr::Between(between) => {
+            let values = vec![typed(*between.expr)?, typed(*between.low)?, typed(*between.high)?];
+            let [value, low, high] = exactly(comparable(values)?)?;
+            Expr::Between(Between::new(Box::new(value), between.negated, Box::new(low), Box::new(high)))
+        }
+        Expr::InList(list) => {
+            let values = std::iter::once(*list.expr).chain(list.list).map(typed).collect::<Result<Vec<_>>>()?;
+            let mut values = comparable(values)?;
+            let value = values.remove(0);
+            Expr::InList(InList::new(Box::new(value), values, list.negated))
+        }
+        Expr::InSubquery(mut search) => {
+            if let Some(field) = search.subquery.subquery.schema().fields().first() {
+                let item = typed(Expr::Literal(ScalarValue::try_from(field.data_type())?, None))?;
+                let [value, _] = exactly(unify(vec![typed(search.expr.as_ref().clone())?, item])?)?;
+                *search.expr = value.expr;
+            }
+            Expr::InSubquery(search)
+        }
+        Expr::Case(case) => resolve_case(case, schema)?,
+        Expr::Like(like) => resolve_like(like, schema)?,
+        Expr::AggregateFunction(ref call) => {
+            aggregates::plan(expr.clone(), call.func.name(), &call.params.args, schema)?
+        }
+        Expr::WindowFunction(ref call) => aggregates::plan(expr.clone(), call.fun.name(), &call.params.args, schema)?,
+        other => other,
+    })
+}
+
+/// Types a number literal as `integer` if it fits, then as `bigint`, and otherwise as `numeric`.
+fn number(value: ScalarValue) -> Result<Expr> {
+    let text = match value {
+        ScalarValue::Int64(Some(number)) => {
+            let narrow = i32::try_from(number).map_or(value, |number| ScalarValue::Int32(Some(number)));
+            return Ok(Expr::Literal(narrow, None));
+        }
+        ScalarValue::UInt64(Some(number)) => number.to_string(),
+        ScalarValue::Decimal128(Some(number), _, scale) if scale < 0 => format!("{number}e{}", scale.unsigned_abs()),
+        ScalarValue::Decimal256(..) => {
+            return unsupported("a number with more than 38 digits", "Quote it and cast it to double precision.");
+        }
+        other => return Ok(Expr::Literal(other, None)),
+    };
+    Ok(strings::text_literal(&text).into_numeric()?.expr)
+}
+
+fn resolve_case(case: Case, schema: &DFSchema) -> Result<Expr> {
+    let (mut tests, mut results) = (Vec::new(), Vec::new());
+    for (test, result) in case.when_then_expr {
+        tests.push(Typed::of(*test, schema)?);
+        results.push(Typed::of(*result, schema)?);
+    }
+    if let Some(otherwise) = case.else_expr {
+        results.push(Typed::of(*otherwise, schema)?);
+    }
+    let (operand, tests) = match case.expr {
+        Some(operand) => {
+            tests.push(Typed::of(*operand, schema)?);
+            let mut tests = comparable(tests)?;
+            (tests.pop().map(Box::new), tests)
+        }
+        None => {
+            let conditions = tests.into_iter().map(|test| Ok(test.coerce(&DataType::Boolean)?.expr));
+            (None, conditions.collect::<Result<Vec<Expr>>>()?)
+        }
+    };
+    let mut results = unify(results)?.into_iter().map(|result| Box::new(result.expr));
+    let branches = tests.into_iter().map(Box::new).zip(results.by_ref()).collect();
+    Ok(Expr::Case(Case::new(operand, branches, results.next())))
+}
+
+fn resolve_like(like: Like, schema: &DFSchema) -> Result<Expr> {
+    let value = Typed::of(*like.expr, schema)?.coerce(&TEXT)?;
+    let pattern = Typed::of(*like.pattern, schema)?.coerce(&TEXT)?;
+    let pattern = match (pattern.as_str(), like.escape_char.unwrap_or('\\')) {
+        (Some(text), escape) => strings::like_pattern(text, escape)?,
+        (None, '\\') => pattern.clone(),
+        (None, _) => return unsupported("ESCAPE with a variable pattern", "Escape with a backslash."),
+    };
+    Ok(Expr::Like(Like::new(like.negated, Box::new(value.expr), Box::new(pattern.expr), None, like.case_insensitive)))
+}

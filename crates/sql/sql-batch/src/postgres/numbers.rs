@@ -1,0 +1,292 @@
+//! Arithmetic on integers, floats and decimals. Overflow and division by zero are errors.
+//!
+//! PostgreSQL's `numeric` has a scale for each value, and Arrow's decimal has one for each column. A result that cannot
+//! be exact is therefore rounded to [`INEXACT_SCALE`] places, half away from zero.
+
+use super::error::{INVALID_TEXT, OUT_OF_RANGE, division_by_zero, sql_error};
+use super::kernel::{Typed, call, map_rows};
+use datafusion::arrow::array::{Array, ArrayRef, AsArray, Decimal128Array, Float64Array};
+use datafusion::arrow::compute::kernels::numeric;
+use datafusion::arrow::datatypes::{DataType, Decimal128Type, Float64Type, i256};
+use datafusion::arrow::error::ArrowError;
+use datafusion::common::{DataFusionError, Result};
+use std::sync::Arc;
+
+/// The number of digits that a decimal can hold.
+pub(super) const MAX_DIGITS: i32 = 38;
+/// The scale of quotients. It is the scale that PostgreSQL gives to quotients between 0.0001 and 1.
+pub(super) const INEXACT_SCALE: i32 = 20;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Arithmetic {
+    Add,
+    Subtract,
+    Multiply,
+    Divide,
+    Modulo,
+}
+
+impl Arithmetic {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Arithmetic::Add => "add",
+            Arithmetic::Subtract => "subtract",
+            Arithmetic::Multiply => "multiply",
+            Arithmetic::Divide => "divide",
+            Arithmetic::Modulo => "mod",
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Rounding {
+    Nearest,
+    TowardZero,
+    Up,
+    Down,
+}
+
+/// Returns the decimal type with `scale` places and, as far as they fit, `digits` digits before the point.
+pub(super) fn decimal_type(digits: i32, scale: i32) -> DataType {
+    let scale = scale.clamp(0, MAX_DIGITS);
+    DataType::Decimal128((digits.max(0) + scale).clamp(1, MAX_DIGITS) as u8, scale as i8)
+}
+
+/// Returns the number of digits before and after the point of an integer or decimal type.
+pub(super) fn digits_and_scale(ty: &DataType) -> (i32, i32) {
+    match ty {
+        DataType::Decimal128(precision, scale) => (i32::from(*precision) - i32::from(*scale), i32::from(*scale)),
+        DataType::Int16 => (5, 0),
+        DataType::Int32 => (10, 0),
+        _ => (19, 0),
+    }
+}
+
+/// Applies Arrow's overflow-checking kernel. The operands are integers or intervals of the same type, or decimals.
+pub(super) fn checked(op: Arithmetic, left: Typed, right: Typed, returns: DataType) -> Typed {
+    call(op.name(), vec![left, right], returns, move |args| {
+        let (left, right) = (&args[0], &args[1]);
+        let result = match op {
+            Arithmetic::Add => numeric::add(left, right),
+            Arithmetic::Subtract => numeric::sub(left, right),
+            Arithmetic::Multiply => numeric::mul(left, right),
+            Arithmetic::Divide => numeric::div(left, right),
+            Arithmetic::Modulo => numeric::rem(left, right),
+        };
+        result.map_err(arithmetic_error)
+    })
+}
+
+pub(super) fn negate(value: Typed) -> Typed {
+    let ty = value.ty.clone();
+    call("negate", vec![value], ty, |args| numeric::neg(args[0].as_ref()).map_err(arithmetic_error))
+}
+
+fn arithmetic_error(error: ArrowError) -> DataFusionError {
+    match error {
+        ArrowError::DivideByZero => division_by_zero(),
+        ArrowError::ArithmeticOverflow(detail) => {
+            sql_error(OUT_OF_RANGE, format!("integer out of range: {detail}. Cast an operand to a wider type."))
+        }
+        other => other.into(),
+    }
+}
+
+/// Applies `op` to two `double precision` operands.
+pub(super) fn float_arithmetic(op: Arithmetic, left: Typed, right: Typed) -> Typed {
+    call(op.name(), vec![left, right], DataType::Float64, move |args| {
+        let (left, right) = (args[0].as_primitive::<Float64Type>(), args[1].as_primitive::<Float64Type>());
+        map_rows::<Float64Array, f64>(args, |row| {
+            let (a, b) = (left.value(row), right.value(row));
+            let result = match op {
+                Arithmetic::Add => a + b,
+                Arithmetic::Subtract => a - b,
+                Arithmetic::Multiply => a * b,
+                Arithmetic::Divide | Arithmetic::Modulo if b == 0.0 && !a.is_nan() => return Err(division_by_zero()),
+                Arithmetic::Divide => a / b,
+                Arithmetic::Modulo => a % b,
+            };
+            finite(op.name(), result, a, b)
+        })
+    })
+}
+
+/// Calls a function of one or two `double precision` arguments. A function of one argument receives it twice.
+pub(super) fn float_function(
+    name: &str,
+    args: Vec<Typed>,
+    function: impl Fn(f64, f64) -> f64 + Send + Sync + 'static,
+) -> Typed {
+    let owned_name = name.to_owned();
+    call(name, args, DataType::Float64, move |args| {
+        let first = args[0].as_primitive::<Float64Type>();
+        let last = args[args.len() - 1].as_primitive::<Float64Type>();
+        map_rows::<Float64Array, f64>(args, |row| {
+            let (a, b) = (first.value(row), last.value(row));
+            finite(&owned_name, function(a, b), a, b)
+        })
+    })
+}
+
+/// Rejects an infinite or undefined result of finite operands.
+fn finite(name: &str, result: f64, a: f64, b: f64) -> Result<f64> {
+    if !result.is_finite() && a.is_finite() && b.is_finite() {
+        return Err(sql_error(OUT_OF_RANGE, format!("value out of range: {name} has no finite result for {a:?}")));
+    }
+    // A NaN with the sign bit set would sort before all numbers instead of after them.
+    Ok(if result.is_nan() { f64::NAN } else { result })
+}
+
+/// Applies `op` to two decimal operands.
+pub(super) fn decimal_arithmetic(op: Arithmetic, left: Typed, right: Typed) -> Typed {
+    let ((left_digits, left_scale), (right_digits, right_scale)) =
+        (digits_and_scale(&left.ty), digits_and_scale(&right.ty));
+    let larger_scale = left_scale.max(right_scale);
+    let (digits, scale) = match op {
+        Arithmetic::Add | Arithmetic::Subtract => (left_digits.max(right_digits) + 1, larger_scale),
+        Arithmetic::Multiply => (left_digits + right_digits + 1, left_scale + right_scale),
+        Arithmetic::Divide => (left_digits + right_scale, larger_scale.max(INEXACT_SCALE)),
+        Arithmetic::Modulo => (left_digits.min(right_digits), larger_scale),
+    };
+    let fits = digits + scale <= MAX_DIGITS;
+    if fits && !matches!(op, Arithmetic::Divide | Arithmetic::Modulo) {
+        return checked(op, left, right, decimal_type(digits, scale));
+    }
+    let scale = if fits { scale } else { scale.min(larger_scale.max(INEXACT_SCALE)) };
+    wide_arithmetic(op, left, right, decimal_type(digits, scale))
+}
+
+/// Applies `op` to two decimal operands with 256-bit intermediate values, and rounds the result to `returns`.
+pub(super) fn wide_arithmetic(op: Arithmetic, left: Typed, right: Typed, returns: DataType) -> Typed {
+    let (left_scale, right_scale) = (digits_and_scale(&left.ty).1, digits_and_scale(&right.ty).1);
+    let (common, scale) = (left_scale.max(right_scale), digits_and_scale(&returns).1);
+    let ty = returns.clone();
+    call(op.name(), vec![left, right], returns, move |args| {
+        let (left, right) = (args[0].as_primitive::<Decimal128Type>(), args[1].as_primitive::<Decimal128Type>());
+        decimal_rows(args, &ty, |row| {
+            let (a, b) = (i256::from_i128(left.value(row)), i256::from_i128(right.value(row)));
+            if b == i256::ZERO && matches!(op, Arithmetic::Divide | Arithmetic::Modulo) {
+                return Err(division_by_zero());
+            }
+            let aligned = |combine: fn(i256, i256) -> Option<i256>| {
+                rescale(combine(rescale(a, left_scale, common)?, rescale(b, right_scale, common)?)?, common, scale)
+            };
+            Ok(match op {
+                Arithmetic::Add => aligned(i256::checked_add),
+                Arithmetic::Subtract => aligned(i256::checked_sub),
+                Arithmetic::Modulo => aligned(i256::checked_rem),
+                Arithmetic::Multiply => {
+                    a.checked_mul(b).and_then(|product| rescale(product, left_scale + right_scale, scale))
+                }
+                Arithmetic::Divide => {
+                    rescale(a, left_scale, scale + right_scale).and_then(|a| divide(a, b, Rounding::Nearest))
+                }
+            })
+        })
+    })
+}
+
+/// Rounds a decimal to `places` places, which may be negative.
+pub(super) fn round_decimal(value: Typed, places: i32, rounding: Rounding) -> Typed {
+    let (digits, scale) = digits_and_scale(&value.ty);
+    let returns = decimal_type(digits + 1, places);
+    let (ty, result_scale) = (returns.clone(), digits_and_scale(&returns).1);
+    let kept = places.min(scale);
+    let divisor = power_of_ten(scale - kept);
+    call(&format!("round_{rounding:?}_{places}").to_lowercase(), vec![value], returns, move |args| {
+        let values = args[0].as_primitive::<Decimal128Type>();
+        decimal_rows(args, &ty, |row| {
+            let rounded = divisor.and_then(|divisor| divide(i256::from_i128(values.value(row)), divisor, rounding));
+            Ok(rounded.and_then(|rounded| rescale(rounded, kept, result_scale)))
+        })
+    })
+}
+
+/// Builds an array of the decimal type `ty` from unscaled values. `None` stands for an overflow.
+pub(super) fn decimal_rows(
+    args: &[ArrayRef],
+    ty: &DataType,
+    mut value: impl FnMut(usize) -> Result<Option<i256>>,
+) -> Result<ArrayRef> {
+    let (digits, scale) = digits_and_scale(ty);
+    let limit = 10_u128.pow((digits + scale).unsigned_abs());
+    let array = map_rows::<Decimal128Array, i128>(args, |row| {
+        value(row)?.and_then(i256::to_i128).filter(|value| value.unsigned_abs() < limit).ok_or_else(|| {
+            let message = format!(
+                "numeric field overflow: a value does not fit numeric({}, {scale}). Use a smaller scale or double \
+                 precision.",
+                digits + scale
+            );
+            sql_error(OUT_OF_RANGE, message)
+        })
+    })?;
+    Ok(Arc::new(array.as_primitive::<Decimal128Type>().clone().with_data_type(ty.clone())))
+}
+
+/// Converts an unscaled value from one scale to another, rounding half away from zero. Returns `None` on overflow.
+pub(super) fn rescale(value: i256, from: i32, to: i32) -> Option<i256> {
+    if from == to {
+        Some(value)
+    } else if from < to {
+        value.checked_mul(power_of_ten(to - from)?)
+    } else {
+        power_of_ten(from - to).map_or(Some(i256::ZERO), |divisor| divide(value, divisor, Rounding::Nearest))
+    }
+}
+
+fn power_of_ten(exponent: i32) -> Option<i256> {
+    let exponent = exponent.unsigned_abs();
+    10_i128.checked_pow(exponent).map(i256::from_i128).or_else(|| i256::from_i128(10).checked_pow(exponent))
+}
+
+fn divide(dividend: i256, divisor: i256, rounding: Rounding) -> Option<i256> {
+    let (quotient, remainder) = dividend.checked_div_rem(divisor)?;
+    let is_negative = dividend.is_negative() != divisor.is_negative();
+    let away_from_zero = remainder != i256::ZERO
+        && match rounding {
+            Rounding::Nearest => {
+                remainder.wrapping_abs() >= divisor.wrapping_abs().wrapping_sub(remainder.wrapping_abs())
+            }
+            Rounding::TowardZero => false,
+            Rounding::Up => !is_negative,
+            Rounding::Down => is_negative,
+        };
+    match (away_from_zero, is_negative) {
+        (false, _) => Some(quotient),
+        (true, false) => quotient.checked_add(i256::ONE),
+        (true, true) => quotient.checked_sub(i256::ONE),
+    }
+}
+
+/// Parses a number such as `-1.50e3` into its unscaled value and its scale.
+pub(super) fn parse_decimal(text: &str) -> Result<(i256, i32)> {
+    let parse = || -> Option<(i256, i32)> {
+        let (mantissa, exponent) = text.trim().split_once(['e', 'E']).unwrap_or((text.trim(), "0"));
+        let unsigned = mantissa.strip_prefix(['-', '+']).unwrap_or(mantissa);
+        let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
+        if whole.is_empty() && fraction.is_empty() {
+            return None;
+        }
+        let mut value = i256::ZERO;
+        for digit in whole.chars().chain(fraction.chars()) {
+            let digit = i256::from_i128(i128::from(digit.to_digit(10)?));
+            value = value.checked_mul(i256::from_i128(10))?.checked_add(digit)?;
+        }
+        let scale = i32::from(i16::try_from(fraction.len()).ok()?) - i32::from(exponent.parse::<i16>().ok()?);
+        Some((if mantissa.starts_with('-') { value.wrapping_neg() } else { value }, scale))
+    };
+    parse().ok_or_else(|| sql_error(INVALID_TEXT, format!("invalid input syntax for type numeric: \"{text}\"")))
+}
+
+/// Converts decimals to the nearest floats. Arrow's cast rounds twice if a value has more than 15 digits.
+pub(super) fn decimals_to_floats(args: &[ArrayRef]) -> Result<ArrayRef> {
+    let values = args[0].as_primitive::<Decimal128Type>();
+    let scale = digits_and_scale(values.data_type()).1;
+    map_rows::<Float64Array, f64>(args, |row| {
+        let value = values.value(row);
+        if value.unsigned_abs() < (1 << f64::MANTISSA_DIGITS) && (0..=18).contains(&scale) {
+            return Ok(value as f64 / 10_i64.pow(scale.unsigned_abs()) as f64);
+        }
+        format!("{value}e{}", -scale).parse::<f64>().map_err(|error| sql_error(OUT_OF_RANGE, error.to_string()))
+    })
+}

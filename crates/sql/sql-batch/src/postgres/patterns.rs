@@ -1,0 +1,198 @@
+//! The template patterns of `to_char`, `to_date` and `to_timestamp` (PostgreSQL manual, section 9.8).
+
+use super::datetime::{HOUR_US, MINUTE_US, SECOND_US, midnight, to_civil};
+use super::error::{INVALID_DATETIME, sql_error, unsupported};
+use datafusion::common::Result;
+
+const MONTHS: [&str; 12] = [
+    "January",
+    "February",
+    "March",
+    "April",
+    "May",
+    "June",
+    "July",
+    "August",
+    "September",
+    "October",
+    "November",
+    "December",
+];
+const WEEKDAYS: [&str; 7] = ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
+
+/// All of PostgreSQL's patterns, including the unsupported ones, so that none is mistaken for literal text. A pattern
+/// comes before its prefixes.
+const PATTERNS: &str = "A.D. A.M. AD AM B.C. BC CC DAY DDD DD DY D FF1 FF2 FF3 FF4 FF5 FF6 FX HH24 HH12 HH IDDD ID IW \
+                        IYYY IYY IY I J MI MM MONTH MON MS OF P.M. PM Q RM SSSSS SSSS SS TM TZH TZM TZ US WW W Y,YYY \
+                        YYYY YYY YY Y";
+
+#[derive(Clone, Copy, Debug)]
+enum Case {
+    Upper,
+    Capitalized,
+    Lower,
+}
+
+#[derive(Debug)]
+enum Part {
+    Literal(char),
+    Field { pattern: &'static str, case: Case, padded: bool },
+}
+
+/// A parsed template.
+#[derive(Debug)]
+pub(super) struct Template(Vec<Part>);
+
+impl Template {
+    pub(super) fn parse(template: &str) -> Result<Template> {
+        let (mut parts, mut rest, mut padded, mut quoted) = (Vec::new(), template, true, false);
+        while let Some(first) = rest.chars().next() {
+            let mut length = first.len_utf8();
+            if first == '\\' {
+                return unsupported("a backslash in a date template", "Concatenate the text instead.");
+            } else if first == '"' {
+                quoted = !quoted;
+            } else if quoted {
+                parts.push(Part::Literal(first));
+            } else if spelling(rest, "FM").is_some() {
+                (padded, length) = (false, 2);
+            } else if let Some((pattern, case)) =
+                PATTERNS.split(' ').find_map(|pattern| Some((pattern, spelling(rest, pattern)?)))
+            {
+                if spelling(&rest[pattern.len()..], "TH").is_some() {
+                    return unsupported("the suffix TH in a date template", "Remove the suffix.");
+                }
+                parts.push(Part::Field { pattern, case, padded });
+                (padded, length) = (true, pattern.len());
+            } else {
+                parts.push(Part::Literal(first));
+                padded = true;
+            }
+            rest = &rest[length..];
+        }
+        Ok(Template(parts))
+    }
+
+    /// Formats a timestamp. `zone` is the text of the pattern `TZ`.
+    pub(super) fn format(&self, micros: i64, zone: &str) -> Result<String> {
+        let mut text = String::new();
+        for part in &self.0 {
+            match *part {
+                Part::Literal(character) => text.push(character),
+                Part::Field { pattern, case, padded } => {
+                    let field = format_field(pattern, padded, micros, zone)?;
+                    text.push_str(&match case {
+                        Case::Upper => field.to_uppercase(),
+                        Case::Capitalized => field,
+                        Case::Lower => field.to_lowercase(),
+                    });
+                }
+            }
+        }
+        Ok(text)
+    }
+
+    /// Parses a timestamp into microseconds. Unlike PostgreSQL, it requires the text to match the whole template.
+    pub(super) fn read(&self, text: &str) -> Result<i64> {
+        let invalid = || sql_error(INVALID_DATETIME, format!("\"{text}\" does not match the date template"));
+        let (mut year, mut month, mut day, mut time_us) = (None, 1, 1, 0);
+        let mut rest = text.trim();
+        for part in &self.0 {
+            let Part::Field { pattern, .. } = *part else {
+                let mut characters = rest.chars();
+                characters.next().filter(|character| !character.is_ascii_digit()).ok_or_else(invalid)?;
+                rest = characters.as_str();
+                continue;
+            };
+            let mut number = |digits: usize, limit: i64| take_number(&mut rest, digits, limit).ok_or_else(invalid);
+            match pattern {
+                "YYYY" => year = Some(number(4, 9999)?),
+                "MM" => month = number(2, 12)?,
+                "DD" => day = number(2, 31)?,
+                "HH24" => time_us += number(2, 23)? * HOUR_US,
+                "MI" => time_us += number(2, 59)? * MINUTE_US,
+                "SS" => time_us += number(2, 59)? * SECOND_US,
+                "MS" | "US" => {
+                    let before = rest.len();
+                    let fraction = take_number(&mut rest, if pattern == "MS" { 3 } else { 6 }, SECOND_US);
+                    time_us += fraction.ok_or_else(invalid)? * 10_i64.pow((6 + rest.len() - before) as u32);
+                }
+                "MON" | "MONTH" => month = take_month(&mut rest, pattern == "MON").ok_or_else(invalid)?,
+                _ => return unsupported(&format!("parsing the pattern {pattern}"), "Use YYYY, MM, DD, HH24, MI, SS."),
+            }
+        }
+        match year {
+            Some(year) if rest.is_empty() => Ok(midnight(year, month, day)? + time_us),
+            Some(_) => Err(invalid()),
+            None => unsupported("parsing a date without a year", "Add YYYY to the template."),
+        }
+    }
+}
+
+/// Returns the case in which `text` starts with `pattern`, if it does.
+fn spelling(text: &str, pattern: &str) -> Option<Case> {
+    let start = text.get(..pattern.len())?;
+    if start == pattern {
+        Some(Case::Upper)
+    } else if start == pattern.to_lowercase() {
+        Some(Case::Lower)
+    } else {
+        let is_name = ["Month", "Mon", "Day", "Dy"].contains(&start) && start.eq_ignore_ascii_case(pattern);
+        is_name.then_some(Case::Capitalized)
+    }
+}
+
+fn format_field(pattern: &str, padded: bool, micros: i64, zone: &str) -> Result<String> {
+    let civil = to_civil(micros)?;
+    let number = |value: i16, width: usize| if padded { format!("{value:0width$}") } else { value.to_string() };
+    let name = |name: &str| if padded { format!("{name:9}") } else { name.to_owned() };
+    let month = MONTHS[usize::from(civil.month().unsigned_abs()) - 1];
+    let weekday = WEEKDAYS[usize::from(civil.weekday().to_sunday_zero_offset().unsigned_abs())];
+    Ok(match pattern {
+        "YYYY" => number(civil.year(), 4),
+        "YY" => number(civil.year() % 100, 2),
+        "IYYY" => number(civil.date().iso_week_date().year(), 4),
+        "Q" => number((i16::from(civil.month()) + 2) / 3, 1),
+        "MM" => number(civil.month().into(), 2),
+        "MONTH" => name(month),
+        "MON" => month[..3].to_owned(),
+        "IW" => number(civil.date().iso_week_date().week().into(), 2),
+        "WW" => number((civil.day_of_year() + 6) / 7, 2),
+        "W" => number((i16::from(civil.day()) + 6) / 7, 1),
+        "DDD" => number(civil.day_of_year(), 3),
+        "DD" => number(civil.day().into(), 2),
+        "D" => number(civil.weekday().to_sunday_one_offset().into(), 1),
+        "ID" => number(civil.weekday().to_monday_one_offset().into(), 1),
+        "DAY" => name(weekday),
+        "DY" => weekday[..3].to_owned(),
+        "HH24" => number(civil.hour().into(), 2),
+        "HH12" | "HH" => number((i16::from(civil.hour()) + 11) % 12 + 1, 2),
+        "AM" | "PM" => (if civil.hour() < 12 { "AM" } else { "PM" }).to_owned(),
+        "MI" => number(civil.minute().into(), 2),
+        "SS" => number(civil.second().into(), 2),
+        "MS" => format!("{:03}", civil.millisecond()),
+        "US" => format!("{:06}", micros.rem_euclid(SECOND_US)),
+        "TZ" => zone.to_owned(),
+        _ => return unsupported(&format!("the pattern {pattern} of to_char"), "Put literal text in double quotes."),
+    })
+}
+
+/// Removes a number of at most `digits` digits from the start of `text`.
+fn take_number(text: &mut &str, digits: usize, limit: i64) -> Option<i64> {
+    let (number, rest) = text.split_at(text.bytes().take(digits).take_while(u8::is_ascii_digit).count());
+    *text = rest;
+    number.parse::<i64>().ok().filter(|number| *number <= limit)
+}
+
+/// Removes the name of a month from the start of `text`, and returns the month's number.
+fn take_month(text: &mut &str, abbreviated: bool) -> Option<i64> {
+    for (number, name) in (1_i64..).zip(MONTHS) {
+        let name = if abbreviated { &name[..3] } else { name };
+        let (start, rest) = text.split_at_checked(name.len()).unwrap_or_default();
+        if start.eq_ignore_ascii_case(name) {
+            *text = rest;
+            return Some(number);
+        }
+    }
+    None
+}

@@ -1,0 +1,402 @@
+//! Rewrites the syntax tree of a query before DataFusion plans it.
+
+use super::aggregates::CONVERTED;
+use super::error::unsupported;
+use super::expressions::RESOLVE;
+use super::plans::SET_OPERATION;
+use datafusion::common::{DataFusionError, Result};
+use datafusion::sql::sqlparser::ast::{
+    AccessExpr, BinaryOperator, CastKind, CeilFloorKind, CharacterLength, DataType, DateTimeField, Distinct,
+    ExactNumberInfo, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList, FunctionArguments,
+    GroupByExpr, Ident, LimitClause, NamedWindowExpr, ObjectName, OrderBy, OrderByKind, Query, Select, SelectItem,
+    SetExpr, Statement, TableFactor, TimezoneInfo, TrimWhereField, UnaryOperator, Value, VisitMut, VisitorMut,
+    WindowFrameBound, WindowSpec, WindowType, visit_expressions, visit_expressions_mut,
+};
+use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
+use datafusion::sql::sqlparser::parser::Parser;
+use std::ops::ControlFlow;
+
+/// Rewrites a statement whose names are normalized, and gives unnamed result columns PostgreSQL's names.
+///
+/// # Errors
+///
+/// Fails if the statement has a construct that DataFusion would evaluate differently from PostgreSQL.
+pub(crate) fn rewrite_statement(statement: &mut Statement) -> Result<()> {
+    VisitMut::visit(statement, &mut Rewriter).break_value().map_or(Ok(()), Err)
+}
+
+struct Rewriter;
+
+type Flow = ControlFlow<DataFusionError>;
+
+fn flow(result: Result<()>) -> Flow {
+    result.map_or_else(ControlFlow::Break, ControlFlow::Continue)
+}
+
+impl VisitorMut for Rewriter {
+    type Break = DataFusionError;
+
+    fn pre_visit_query(&mut self, query: &mut Query) -> Flow {
+        flow(fetch_to_limit(query).and_then(|()| resolve_sort_keys(query)))
+    }
+
+    fn post_visit_query(&mut self, query: &mut Query) -> Flow {
+        if let Some(OrderBy { kind: OrderByKind::Expressions(keys), .. }) = &mut query.order_by {
+            keys.iter_mut().for_each(|key| unmark_number(&mut key.expr));
+        }
+        if let Some(LimitClause::LimitOffset { limit, offset, .. }) = &mut query.limit_clause {
+            limit.iter_mut().chain(offset.as_mut().map(|offset| &mut offset.value)).for_each(unmark_number);
+        }
+        // DataFusion recognizes a recursive query by its UNION, and takes the types from its first operand.
+        let Some(with) = query.with.as_mut().filter(|with| !with.recursive) else { return Flow::Continue(()) };
+        flow(with.cte_tables.iter_mut().try_for_each(|cte| mark_set_operation(&mut cte.query)))
+    }
+
+    fn pre_visit_select(&mut self, select: &mut Select) -> Flow {
+        for item in &mut select.projection {
+            if let SelectItem::UnnamedExpr(expr) = item
+                && !matches!(expr, Expr::Identifier(_) | Expr::CompoundIdentifier(_))
+            {
+                let alias = Ident::with_quote('"', column_name(expr));
+                *item = SelectItem::ExprWithAlias { expr: take(expr), alias };
+            }
+        }
+        Flow::Continue(())
+    }
+
+    fn post_visit_select(&mut self, select: &mut Select) -> Flow {
+        if let GroupByExpr::Expressions(keys, _) = &mut select.group_by {
+            keys.iter_mut().for_each(unmark_number);
+        }
+        for window in &mut select.named_window {
+            if let NamedWindowExpr::WindowSpec(window) = &mut window.1 {
+                unmark_frame(window);
+            }
+        }
+        if let Some(Distinct::On(keys)) = &mut select.distinct {
+            keys.iter_mut().for_each(unmark_number);
+            if keys.iter().any(is_number) {
+                return flow(unsupported("a column position in DISTINCT ON", "Name the column."));
+            }
+        }
+        Flow::Continue(())
+    }
+
+    fn post_visit_table_factor(&mut self, factor: &mut TableFactor) -> Flow {
+        match factor {
+            TableFactor::Derived { subquery, .. } => return flow(mark_set_operation(subquery)),
+            TableFactor::Table { args: Some(args), .. } => widen_arguments(&mut args.args),
+            TableFactor::Function { args, .. } => widen_arguments(args),
+            _ => {}
+        }
+        Flow::Continue(())
+    }
+
+    /// Moves a minus sign into the base of a power, because it binds more tightly than `^` in PostgreSQL.
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> Flow {
+        if let Expr::UnaryOp { op: UnaryOperator::Minus, expr: power } = expr
+            && let Expr::BinaryOp { left, op: BinaryOperator::PGExp, .. } = &mut **power
+        {
+            **left = Expr::UnaryOp { op: UnaryOperator::Minus, expr: Box::new(take(left)) };
+            *expr = take(power);
+        }
+        Flow::Continue(())
+    }
+
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> Flow {
+        flow(rewrite_expr(take(expr)).map(|rewritten| *expr = rewritten))
+    }
+}
+
+fn take(expr: &mut Expr) -> Expr {
+    std::mem::replace(expr, Expr::value(Value::Null))
+}
+
+fn number(value: impl ToString) -> Expr {
+    Expr::value(Value::Number(value.to_string(), false))
+}
+
+fn is_number(expr: &Expr) -> bool {
+    matches!(expr, Expr::Value(value) if matches!(value.value, Value::Number(..)))
+}
+
+fn call(name: &str, args: Vec<Expr>) -> Expr {
+    let args = args.into_iter().map(|arg| FunctionArg::Unnamed(FunctionArgExpr::Expr(arg))).collect();
+    Expr::Function(Function {
+        name: ObjectName::from(vec![Ident::new(name)]),
+        uses_odbc_syntax: false,
+        parameters: FunctionArguments::None,
+        args: FunctionArguments::List(FunctionArgumentList { duplicate_treatment: None, args, clauses: Vec::new() }),
+        within_group: Vec::new(),
+        filter: None,
+        null_treatment: None,
+        over: None,
+    })
+}
+
+fn function_name(function: &Function) -> &str {
+    function.name.0.last().and_then(|part| part.as_ident()).map_or("", |name| name.value.as_str())
+}
+
+/// Marks an expression whose meaning depends on types.
+fn mark(expr: Expr) -> Expr {
+    call(RESOLVE, vec![expr])
+}
+
+/// Removes the mark from a number in a place where DataFusion expects a bare one, such as `ORDER BY 1`.
+fn unmark_number(expr: &mut Expr) {
+    if let Expr::Function(function) = expr
+        && function_name(function) == RESOLVE
+        && let FunctionArguments::List(list) = &mut function.args
+        && let [FunctionArg::Unnamed(FunctionArgExpr::Expr(inner))] = list.args.as_mut_slice()
+        && is_number(inner)
+    {
+        *expr = take(inner);
+    }
+}
+
+fn unmark_frame(window: &mut WindowSpec) {
+    let Some(frame) = &mut window.window_frame else { return };
+    for bound in std::iter::once(&mut frame.start_bound).chain(&mut frame.end_bound) {
+        if let WindowFrameBound::Preceding(Some(offset)) | WindowFrameBound::Following(Some(offset)) = bound {
+            unmark_number(offset);
+        }
+    }
+}
+
+/// Leaves the numbers among the arguments of a table function as `bigint`, which DataFusion requires.
+fn widen_arguments(args: &mut [FunctionArg]) {
+    for arg in args {
+        let FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) = arg else { continue };
+        // The closure never breaks.
+        let _ = visit_expressions_mut(expr, |expr| {
+            unmark_number(expr);
+            ControlFlow::<()>::Continue(())
+        });
+    }
+}
+
+/// Rewrites an expression whose operands are already rewritten.
+fn rewrite_expr(expr: Expr) -> Result<Expr> {
+    let text = |text: &str| Expr::value(Value::SingleQuotedString(text.to_owned()));
+    Ok(match expr {
+        Expr::Cast { kind: CastKind::Cast | CastKind::DoubleColon, expr, data_type, format: None } => {
+            cast(*expr, data_type)
+        }
+        Expr::Cast { .. } => return unsupported("TRY_CAST, SAFE_CAST or a cast with FORMAT", "Use CAST."),
+        Expr::TypedString(literal) => cast(Expr::Value(literal.value), literal.data_type),
+        Expr::Interval(interval) if interval.leading_field.is_none() && interval.value.to_string().contains(':') => {
+            cast(*interval.value, DataType::Interval { fields: None, precision: None })
+        }
+        Expr::Interval(mut interval) => {
+            unmark_number(&mut interval.value);
+            Expr::Interval(interval)
+        }
+        Expr::UnaryOp { op: UnaryOperator::Minus, mut expr } => {
+            unmark_number(&mut expr);
+            mark(Expr::UnaryOp { op: UnaryOperator::Minus, expr })
+        }
+        Expr::BinaryOp { left, op: BinaryOperator::PGExp, right } => call("power", vec![*left, *right]),
+        Expr::AtTimeZone { timestamp, time_zone } => call("timezone", vec![*time_zone, *timestamp]),
+        Expr::Extract { field, expr, .. } => call("extract", vec![text(field.to_string().trim_matches('\'')), *expr]),
+        Expr::Ceil { expr, field: CeilFloorKind::DateTimeField(DateTimeField::NoDateTime) } => {
+            call("ceil", vec![*expr])
+        }
+        Expr::Floor { expr, field: CeilFloorKind::DateTimeField(DateTimeField::NoDateTime) } => {
+            call("floor", vec![*expr])
+        }
+        Expr::Substring { expr, substring_from, substring_for, shorthand, .. } => {
+            let start = substring_from.map_or_else(|| number(1), |start| *start);
+            let args = [*expr, start].into_iter().chain(substring_for.map(|length| *length)).collect();
+            call(if shorthand { "substr" } else { "substring" }, args)
+        }
+        Expr::Collate { expr, collation } if collation.to_string().eq_ignore_ascii_case("\"C\"") => *expr,
+        Expr::Subquery(mut query) => {
+            mark_set_operation(&mut query)?;
+            Expr::Subquery(query)
+        }
+        Expr::Function(function) => rewrite_call(function),
+        expr @ (Expr::Between { .. }
+        | Expr::Case { .. }
+        | Expr::ILike { .. }
+        | Expr::InList { .. }
+        | Expr::InSubquery { .. }
+        | Expr::IsDistinctFrom(..)
+        | Expr::IsNotDistinctFrom(..)
+        | Expr::Like { .. }) => mark(expr),
+        expr if is_number(&expr) => mark(expr),
+        other => other,
+    })
+}
+
+fn rewrite_call(mut function: Function) -> Expr {
+    if let Some(WindowType::WindowSpec(window)) = &mut function.over {
+        unmark_frame(window);
+    }
+    if function.name.0.len() == 2 && function.name.0[0].as_ident().is_some_and(|name| name.value == "pg_catalog") {
+        function.name.0.remove(0);
+    }
+    match function_name(&function) {
+        "variance" => function.name = ObjectName::from(vec![Ident::new("var_samp")]),
+        "every" => function.name = ObjectName::from(vec![Ident::new("bool_and")]),
+        _ => {}
+    }
+    let is_converted = CONVERTED.split(' ').any(|name| name == function_name(&function));
+    if is_converted { mark(Expr::Function(function)) } else { Expr::Function(function) }
+}
+
+fn cast(expr: Expr, data_type: DataType) -> Expr {
+    match data_type {
+        DataType::Numeric(ExactNumberInfo::None) | DataType::Decimal(ExactNumberInfo::None) => {
+            call("numeric", vec![expr])
+        }
+        DataType::Varchar(Some(CharacterLength::IntegerLength { length, .. }))
+        | DataType::CharVarying(Some(CharacterLength::IntegerLength { length, .. }))
+        | DataType::CharacterVarying(Some(CharacterLength::IntegerLength { length, .. })) => {
+            call("left", vec![cast(expr, DataType::Text), number(length)])
+        }
+        data_type => mark(Expr::Cast { kind: CastKind::Cast, expr: Box::new(expr), data_type, format: None }),
+    }
+}
+
+fn fetch_to_limit(query: &mut Query) -> Result<()> {
+    let Some(fetch) = query.fetch.take() else { return Ok(()) };
+    if fetch.with_ties || fetch.percent {
+        return unsupported("FETCH with WITH TIES or PERCENT", "Filter on rank() in a subquery.");
+    }
+    let offset = match query.limit_clause.take() {
+        None => None,
+        Some(LimitClause::LimitOffset { limit: None, offset, limit_by }) if limit_by.is_empty() => offset,
+        Some(_) => return unsupported("LIMIT together with FETCH", "Remove one of them."),
+    };
+    let limit = Some(fetch.quantity.unwrap_or_else(|| number(1)));
+    query.limit_clause = Some(LimitClause::LimitOffset { limit, offset, limit_by: Vec::new() });
+    Ok(())
+}
+
+/// Handles sort expressions that use a name of both an input column and a result column. PostgreSQL reads the input
+/// column, and DataFusion would read the result column.
+fn resolve_sort_keys(query: &mut Query) -> Result<()> {
+    let (SetExpr::Select(select), Some(OrderBy { kind: OrderByKind::Expressions(keys), .. })) =
+        (&*query.body, &mut query.order_by)
+    else {
+        return Ok(());
+    };
+    // The items after a wildcard have no known position.
+    let items: Vec<(String, &Expr)> = select.projection.iter().map_while(named_item).collect();
+    for key in keys.iter_mut().filter(|key| !matches!(key.expr, Expr::Identifier(_) | Expr::Value(_))) {
+        if let Some(index) = items.iter().position(|(_, expr)| **expr == key.expr) {
+            key.expr = number(index + 1);
+        } else if let Some((name, _)) = items.iter().find(|(name, expr)| {
+            !matches!(expr, Expr::Identifier(_)) && mentions(&key.expr, name) && mentions(expr, name)
+        }) {
+            let feature = format!("an ORDER BY expression with {name}, which is both an input and a result column,");
+            return unsupported(&feature, "Qualify the name with its table, or rename the result column.");
+        }
+    }
+    Ok(())
+}
+
+fn mentions(expr: &Expr, name: &str) -> bool {
+    let outcome = visit_expressions(expr, |expr| match expr {
+        Expr::Identifier(found) if found.value == name => ControlFlow::Break(()),
+        _ => ControlFlow::Continue(()),
+    });
+    outcome.is_break()
+}
+
+/// Turns a set operation into `SELECT * FROM (..)` with an alias that has its types resolved.
+fn mark_set_operation(query: &mut Query) -> Result<()> {
+    let mut body = &*query.body;
+    while let SetExpr::Query(inner) = body {
+        body = &*inner.body;
+    }
+    if !matches!(body, SetExpr::SetOperation { .. }) {
+        return Ok(());
+    }
+    let text = format!("SELECT * FROM (SELECT 1) AS \"{SET_OPERATION}\"");
+    let mut outer = Parser::new(&PostgreSqlDialect {}).try_with_sql(&text)?.parse_query()?;
+    if let SetExpr::Select(select) = &mut *outer.body
+        && let TableFactor::Derived { subquery, .. } = &mut select.from[0].relation
+    {
+        std::mem::swap(&mut **subquery, query);
+    }
+    *query = *outer;
+    Ok(())
+}
+
+fn named_item(item: &SelectItem) -> Option<(String, &Expr)> {
+    match item {
+        SelectItem::UnnamedExpr(expr) => Some((column_name(expr), expr)),
+        SelectItem::ExprWithAlias { expr, alias } => Some((alias.value.clone(), expr)),
+        _ => None,
+    }
+}
+
+/// Returns the name that PostgreSQL gives to a result column without an alias.
+fn column_name(expr: &Expr) -> String {
+    own_name(expr).unwrap_or_else(|| match expr {
+        Expr::Nested(inner) => column_name(inner),
+        Expr::Cast { data_type, .. } => internal_type_name(data_type),
+        Expr::TypedString(literal) => internal_type_name(&literal.data_type),
+        Expr::Interval(_) => "interval".to_owned(),
+        Expr::Case { .. } => "case".to_owned(),
+        _ => "?column?".to_owned(),
+    })
+}
+
+/// Returns the name of a column or function, which an enclosing cast or `CASE` keeps.
+fn own_name(expr: &Expr) -> Option<String> {
+    let name = match expr {
+        Expr::Identifier(name) => name.value.as_str(),
+        Expr::CompoundIdentifier(parts) => parts.last()?.value.as_str(),
+        Expr::CompoundFieldAccess { root, access_chain } => {
+            let field = access_chain.iter().rev().find_map(|access| match access {
+                AccessExpr::Dot(field) => Some(field),
+                AccessExpr::Subscript(_) => None,
+            });
+            return own_name(field.unwrap_or(&**root));
+        }
+        Expr::Nested(inner)
+        | Expr::Cast { expr: inner, .. }
+        | Expr::Collate { expr: inner, .. }
+        | Expr::Case { else_result: Some(inner), .. } => return own_name(inner),
+        Expr::Subquery(query) => return Some(named_item(query.body.as_select()?.projection.first()?)?.0),
+        Expr::Function(function) => function_name(function),
+        Expr::Array(_) => "array",
+        Expr::AtTimeZone { .. } => "timezone",
+        Expr::Ceil { .. } => "ceil",
+        Expr::Exists { negated: false, .. } => "exists",
+        Expr::Extract { .. } => "extract",
+        Expr::Floor { .. } => "floor",
+        Expr::Overlay { .. } => "overlay",
+        Expr::Position { .. } => "position",
+        Expr::Substring { shorthand: true, .. } => "substr",
+        Expr::Substring { .. } => "substring",
+        Expr::Trim { trim_where: Some(TrimWhereField::Leading), .. } => "ltrim",
+        Expr::Trim { trim_where: Some(TrimWhereField::Trailing), .. } => "rtrim",
+        Expr::Trim { .. } => "btrim",
+        Expr::Tuple(_) => "row",
+        _ => return None,
+    };
+    Some(name.to_owned())
+}
+
+/// Returns the name of a type in PostgreSQL's catalog.
+fn internal_type_name(data_type: &DataType) -> String {
+    let name = match data_type {
+        DataType::Boolean => "bool",
+        DataType::SmallInt(_) => "int2",
+        DataType::Int(_) | DataType::Integer(_) => "int4",
+        DataType::BigInt(_) => "int8",
+        DataType::Real => "float4",
+        DataType::Float(_) | DataType::Double(_) | DataType::DoublePrecision => "float8",
+        DataType::Numeric(_) | DataType::Decimal(_) => "numeric",
+        DataType::Varchar(_) | DataType::CharVarying(_) | DataType::CharacterVarying(_) => "varchar",
+        DataType::Timestamp(_, TimezoneInfo::Tz | TimezoneInfo::WithTimeZone) => "timestamptz",
+        DataType::Timestamp(..) => "timestamp",
+        DataType::Time(..) => "time",
+        other => return other.to_string().to_lowercase(),
+    };
+    name.to_owned()
+}
