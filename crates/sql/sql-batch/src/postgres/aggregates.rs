@@ -16,7 +16,7 @@ use datafusion::logical_expr::{AggregateUDF, Expr, WindowFunctionDefinition};
 use std::sync::Arc;
 
 /// The functions whose calls [`plan`] converts.
-pub(super) const CONVERTED: &str = "avg dense_rank grouping lag lead ntile rank row_number stddev stddev_pop \
+pub(super) const CONVERTED: &str = "avg dense_rank lag lead ntile rank row_number stddev stddev_pop \
                                     stddev_samp string_agg sum var_pop var_samp";
 
 /// The digits that a sum needs in addition to those of its input.

@@ -26,7 +26,7 @@ const CODES_BY_TEXT: [(&str, &str); 9] = [
     ("more than one row", "21000"),
     ("negative count not allowed", "22011"),
     ("Divide by zero", DIVISION_BY_ZERO),
-    ("verflow", OUT_OF_RANGE),
+    ("overflow", OUT_OF_RANGE),
 ];
 
 #[derive(Debug)]

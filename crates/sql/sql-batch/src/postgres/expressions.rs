@@ -43,7 +43,7 @@ fn resolve(expr: Expr, schema: &DFSchema) -> Result<Expr> {
         Expr::Literal(value, _) => number(value)?,
         Expr::Cast(cast) => typed(*cast.expr)?.cast(cast.field.data_type())?.expr,
         Expr::Negative(value) => match typed(*value)? {
-            value if value.kind() == Kind::Unknown => value.cast(&DataType::Int32)?.expr,
+            value if value.kind() == Kind::Unknown => numbers::negate(value.cast(&DataType::Int32)?).expr,
             value => numbers::negate(value).expr,
         },
         Expr::BinaryExpr(binary) if matches!(binary.op, Operator::IsDistinctFrom | Operator::IsNotDistinctFrom) => {

@@ -83,7 +83,8 @@ fn adapted(function: &ScalarUDF, args: &[Typed], schema: &DFSchema) -> Result<Op
     use DataType::Int64;
     let converted = match (function.name(), args) {
         ("now", []) => return Ok(Some(Typed::of(function.call(Vec::new()), schema)?.expr)),
-        ("array_length", [_] | [_, _]) => {
+        ("array_length", [_]) => args.to_vec(),
+        ("array_length", [_, _]) => {
             let length = Typed::of(function.call(exprs(args.to_vec())), schema)?.arrow_cast(&DataType::Int32);
             return Ok(Some(nullif(length.expr, lit(0_i32))));
         }

@@ -50,6 +50,12 @@ pub(super) fn call(
     Typed { expr: ScalarUDF::new_from_impl(kernel).call(exprs), ty: returns }
 }
 
+/// Returns the type of `expr` if [`call`] built it. DataFusion would derive the type again from all nested arguments.
+pub(super) fn known_type(expr: &Expr) -> Option<DataType> {
+    let Expr::ScalarFunction(function) = expr else { return None };
+    function.func.inner().downcast_ref::<Kernel>().map(|kernel| kernel.returns.clone())
+}
+
 /// Returns a function that only makes `name` known to DataFusion. The expression planner replaces every call of it.
 pub(super) fn declare(name: &'static str) -> Arc<ScalarUDF> {
     Arc::new(ScalarUDF::new_from_impl(Kernel {

@@ -2,15 +2,16 @@
 
 use super::datetime::{INTERVAL, interval_length};
 use super::kernel::Typed;
+use super::operators::exactly;
+use super::types::unify;
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::Transformed;
+use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{Column, NullEquality, Result};
 use datafusion::functions_window::row_number::row_number_udwf;
 use datafusion::logical_expr::expr::WindowFunction;
 use datafusion::logical_expr::planner::{PlannedRelation, RelationPlanner, RelationPlannerContext, RelationPlanning};
 use datafusion::logical_expr::{Expr, ExprSchemable, Join, JoinType, LogicalPlan, LogicalPlanBuilder};
 use datafusion::optimizer::AnalyzerRule;
-use datafusion::optimizer::analyzer::type_coercion::TypeCoercion;
 use datafusion::sql::sqlparser::ast::TableFactor;
 use std::sync::Arc;
 
@@ -33,12 +34,59 @@ impl RelationPlanner for SetOperationTypes {
                 if alias.name.value == SET_OPERATION =>
             {
                 let plan = context.plan(TableFactor::Derived { lateral, subquery, alias: None, sample })?;
-                let plan = TypeCoercion::new().analyze(plan, context.context_provider().options())?;
+                let plan = plan.transform_up(unify_operands)?.data;
                 Ok(RelationPlanning::Planned(Box::new(PlannedRelation::new(plan, None))))
             }
             other => Ok(RelationPlanning::Original(Box::new(other))),
         }
     }
+}
+
+fn unify_operands(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+    Ok(match plan {
+        LogicalPlan::Union(union) if union.inputs.len() == 2 => {
+            let [left, right] = unify_columns([&*union.inputs[0], &*union.inputs[1]])?;
+            Transformed::yes(LogicalPlanBuilder::new(left).union(right)?.build()?)
+        }
+        LogicalPlan::Join(join) if is_set_operation(&join) => {
+            let [left, right] = unify_columns([&*join.left, &*join.right])?;
+            Transformed::yes(rejoin(join, left, right)?)
+        }
+        other => Transformed::no(other),
+    })
+}
+
+/// Converts the corresponding columns of two operands to their common types.
+fn unify_columns(operands: [&LogicalPlan; 2]) -> Result<[LogicalPlan; 2]> {
+    let columns = |plan: &LogicalPlan| -> Vec<Typed> {
+        let columns = plan.schema().columns().into_iter().zip(plan.schema().fields().iter());
+        columns.map(|(column, field)| Typed { expr: Expr::Column(column), ty: field.data_type().clone() }).collect()
+    };
+    let (mut left, mut right) = (Vec::new(), Vec::new());
+    for (a, b) in columns(operands[0]).into_iter().zip(columns(operands[1])) {
+        let [a, b]: [Typed; 2] = if a.ty == b.ty { [a, b] } else { exactly(unify(vec![a, b])?)? };
+        left.push(a.expr);
+        right.push(b.expr);
+    }
+    Ok([replace_columns(operands[0], left)?, replace_columns(operands[1], right)?])
+}
+
+/// Replaces the columns of `plan` with `values`, and keeps their names.
+fn replace_columns(plan: &LogicalPlan, values: Vec<Expr>) -> Result<LogicalPlan> {
+    if values.iter().all(|value| matches!(value, Expr::Column(_))) {
+        return Ok(plan.clone());
+    }
+    let named = values.into_iter().zip(plan.schema().columns()).map(|(value, column)| match value {
+        Expr::Column(_) => value,
+        _ => value.alias_qualified(column.relation, column.name),
+    });
+    LogicalPlanBuilder::new(plan.clone()).project(named)?.build()
+}
+
+fn rejoin(join: Join, left: LogicalPlan, right: LogicalPlan) -> Result<LogicalPlan> {
+    let Join { on, filter, join_type, join_constraint, null_equality, .. } = join;
+    Join::try_new(Arc::new(left), Arc::new(right), on, filter, join_type, join_constraint, null_equality, false)
+        .map(LogicalPlan::Join)
 }
 
 /// Makes `INTERSECT ALL` and `EXCEPT ALL` count duplicates, and sorts intervals by their length.
@@ -67,29 +115,29 @@ impl AnalyzerRule for PostgresPlans {
     }
 }
 
-/// Returns whether DataFusion planned this join for `INTERSECT ALL` or `EXCEPT ALL`. Before optimization, only set
-/// operations treat NULLs as equal. A window as the left input means that the join is already corrected.
-fn ignores_duplicates(join: &Join) -> bool {
+/// Returns whether DataFusion planned this join for `INTERSECT` or `EXCEPT`. Before optimization, only they treat NULLs
+/// as equal.
+fn is_set_operation(join: &Join) -> bool {
     matches!(join.join_type, JoinType::LeftSemi | JoinType::LeftAnti)
         && join.null_equality == NullEquality::NullEqualsNull
-        && !matches!(join.left.as_ref(), LogicalPlan::Distinct(_) | LogicalPlan::Window(_))
+}
+
+/// Returns whether this set operation can have duplicates on the left. A window there means that it is corrected.
+fn ignores_duplicates(join: &Join) -> bool {
+    is_set_operation(join) && !matches!(join.left.as_ref(), LogicalPlan::Distinct(_) | LogicalPlan::Window(_))
 }
 
 /// Numbers the occurrences of each row on both sides, and adds that number to the join key.
-fn match_occurrences(join: Join) -> Result<LogicalPlan> {
+fn match_occurrences(mut join: Join) -> Result<LogicalPlan> {
     let columns: Vec<Expr> = join.left.schema().columns().into_iter().map(Expr::Column).collect();
     let (left_keys, right_keys): (Vec<Expr>, Vec<Expr>) = join.on.iter().cloned().unzip();
-    let numbered = |input: Arc<LogicalPlan>, keys: Vec<Expr>, name: &str| -> Result<Arc<LogicalPlan>> {
+    let numbered = |input: &LogicalPlan, keys: Vec<Expr>, name: &str| -> Result<LogicalPlan> {
         let mut number = WindowFunction::new(row_number_udwf(), Vec::new());
         number.params.partition_by = keys;
-        let number = Expr::WindowFunction(Box::new(number)).alias(name);
-        Ok(Arc::new(LogicalPlanBuilder::new(Arc::unwrap_or_clone(input)).window(vec![number])?.build()?))
+        LogicalPlanBuilder::new(input.clone()).window(vec![Expr::WindowFunction(Box::new(number)).alias(name)])?.build()
     };
     let (left_name, right_name) = ("left occurrence", "right occurrence");
-    let (left, right) = (numbered(join.left, left_keys, left_name)?, numbered(join.right, right_keys, right_name)?);
-    let mut on = join.on;
-    on.push((Expr::Column(Column::from_name(left_name)), Expr::Column(Column::from_name(right_name))));
-    let join =
-        Join::try_new(left, right, on, join.filter, join.join_type, join.join_constraint, join.null_equality, false)?;
-    LogicalPlanBuilder::new(LogicalPlan::Join(join)).project(columns)?.build()
+    let (left, right) = (numbered(&join.left, left_keys, left_name)?, numbered(&join.right, right_keys, right_name)?);
+    join.on.push((Expr::Column(Column::from_name(left_name)), Expr::Column(Column::from_name(right_name))));
+    LogicalPlanBuilder::new(rejoin(join, left, right)?).project(columns)?.build()
 }

@@ -36,6 +36,11 @@ fn flow(result: Result<()>) -> Flow {
 impl VisitorMut for Rewriter {
     type Break = DataFusionError;
 
+    fn post_visit_statement(&mut self, statement: &mut Statement) -> Flow {
+        let Statement::Query(query) = statement else { return Flow::Continue(()) };
+        flow(mark_set_operation(query))
+    }
+
     fn pre_visit_query(&mut self, query: &mut Query) -> Flow {
         flow(fetch_to_limit(query).and_then(|()| resolve_sort_keys(query)))
     }
@@ -149,7 +154,7 @@ fn unmark_number(expr: &mut Expr) {
         && function_name(function) == RESOLVE
         && let FunctionArguments::List(list) = &mut function.args
         && let [FunctionArg::Unnamed(FunctionArgExpr::Expr(inner))] = list.args.as_mut_slice()
-        && is_number(inner)
+        && (is_number(inner) || matches!(&*inner, Expr::UnaryOp { expr, .. } if is_number(expr)))
     {
         *expr = take(inner);
     }
@@ -215,12 +220,15 @@ fn rewrite_expr(expr: Expr) -> Result<Expr> {
             mark_set_operation(&mut query)?;
             Expr::Subquery(query)
         }
+        Expr::InSubquery { expr, mut subquery, negated } => {
+            mark_set_operation(&mut subquery)?;
+            mark(Expr::InSubquery { expr, subquery, negated })
+        }
         Expr::Function(function) => rewrite_call(function),
         expr @ (Expr::Between { .. }
         | Expr::Case { .. }
         | Expr::ILike { .. }
         | Expr::InList { .. }
-        | Expr::InSubquery { .. }
         | Expr::IsDistinctFrom(..)
         | Expr::IsNotDistinctFrom(..)
         | Expr::Like { .. }) => mark(expr),
@@ -285,14 +293,15 @@ fn resolve_sort_keys(query: &mut Query) -> Result<()> {
     // The items after a wildcard have no known position.
     let items: Vec<(String, &Expr)> = select.projection.iter().map_while(named_item).collect();
     for key in keys.iter_mut().filter(|key| !matches!(key.expr, Expr::Identifier(_) | Expr::Value(_))) {
-        if let Some(index) = items.iter().position(|(_, expr)| **expr == key.expr) {
-            key.expr = number(index + 1);
-        } else if let Some((name, _)) = items.iter().find(|(name, expr)| {
+        let shadowing = items.iter().find(|(name, expr)| {
             !matches!(expr, Expr::Identifier(_)) && mentions(&key.expr, name) && mentions(expr, name)
-        }) {
+        });
+        let Some((name, _)) = shadowing else { continue };
+        let Some(index) = items.iter().position(|(_, expr)| **expr == key.expr) else {
             let feature = format!("an ORDER BY expression with {name}, which is both an input and a result column,");
             return unsupported(&feature, "Qualify the name with its table, or rename the result column.");
-        }
+        };
+        key.expr = number(index + 1);
     }
     Ok(())
 }
@@ -307,21 +316,19 @@ fn mentions(expr: &Expr, name: &str) -> bool {
 
 /// Turns a set operation into `SELECT * FROM (..)` with an alias that has its types resolved.
 fn mark_set_operation(query: &mut Query) -> Result<()> {
-    let mut body = &*query.body;
-    while let SetExpr::Query(inner) = body {
-        body = &*inner.body;
-    }
-    if !matches!(body, SetExpr::SetOperation { .. }) {
-        return Ok(());
+    match &mut *query.body {
+        SetExpr::Query(inner) => return mark_set_operation(inner),
+        SetExpr::SetOperation { .. } => {}
+        _ => return Ok(()),
     }
     let text = format!("SELECT * FROM (SELECT 1) AS \"{SET_OPERATION}\"");
     let mut outer = Parser::new(&PostgreSqlDialect {}).try_with_sql(&text)?.parse_query()?;
     if let SetExpr::Select(select) = &mut *outer.body
         && let TableFactor::Derived { subquery, .. } = &mut select.from[0].relation
     {
-        std::mem::swap(&mut **subquery, query);
+        std::mem::swap(&mut subquery.body, &mut query.body);
     }
-    *query = *outer;
+    query.body = outer.body;
     Ok(())
 }
 

@@ -2,9 +2,9 @@
 //! (PostgreSQL manual, chapter 10).
 
 use super::casts::cast_array;
-use super::datetime::{INTERVAL, TIME, TIMESTAMP, interval_length, parse_timestamp, timestamptz};
+use super::datetime::{INTERVAL, TIME, TIMESTAMP, interval_length, timestamptz};
 use super::error::{CANNOT_CAST, DATATYPE_MISMATCH, sql_error, unsupported};
-use super::kernel::{Typed, call};
+use super::kernel::{Typed, call, known_type};
 use super::numbers::{INEXACT_SCALE, MAX_DIGITS, decimal_type, digits_and_scale, parse_decimal};
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, TimeUnit};
 use datafusion::common::{DFSchema, Result, ScalarValue};
@@ -88,7 +88,7 @@ pub(super) fn type_name(ty: &DataType) -> String {
 impl Typed {
     /// Determines the type of `expr`, and converts Arrow types that PostgreSQL lacks to their closest equivalent.
     pub(super) fn of(expr: Expr, schema: &DFSchema) -> Result<Typed> {
-        let ty = expr.get_type(schema)?;
+        let ty = known_type(&expr).map_or_else(|| expr.get_type(schema), Ok)?;
         let standard = match &ty {
             DataType::Utf8 if matches!(expr, Expr::Literal(..)) => DataType::Utf8,
             DataType::Utf8 | DataType::LargeUtf8 => TEXT,
@@ -231,7 +231,6 @@ pub(super) fn unify(mut values: Vec<Typed>) -> Result<Vec<Typed>> {
 
 /// Converts `values` so that Arrow compares them as PostgreSQL does. A column keeps its type if it can.
 pub(super) fn comparable(mut values: Vec<Typed>) -> Result<Vec<Expr>> {
-    convert_time_literals(&mut values)?;
     let ty = resolve(&mut values)?;
     if matches!(ty, DataType::Struct(_)) {
         return unsupported("comparing rows or structs", "Compare their fields.");
@@ -244,25 +243,6 @@ pub(super) fn comparable(mut values: Vec<Typed>) -> Result<Vec<Expr>> {
     }
     let key = |value: Typed| if value.kind() == Kind::Interval { interval_length(value).expr } else { value.expr };
     Ok(unify(values)?.into_iter().map(key).collect())
-}
-
-/// Converts timestamp literals to milliseconds if they are compared with `ROWTIME` or a window bound.
-fn convert_time_literals(values: &mut [Typed]) -> Result<()> {
-    let is_time_column = |value: &Typed| {
-        value.ty == DataType::Int64
-            && matches!(&value.expr, Expr::Column(column)
-                if ["rowtime", "windowstart", "windowend"].contains(&column.name.as_str()))
-    };
-    if !values.iter().any(is_time_column) {
-        return Ok(());
-    }
-    for value in values {
-        if let Some(text) = value.as_str().filter(|text| text.trim().parse::<i64>().is_err()) {
-            let (local, offset) = parse_timestamp(text)?;
-            *value = Typed::literal(ScalarValue::Int64(Some((local - offset).div_euclid(1000))));
-        }
-    }
-    Ok(())
 }
 
 /// Maps the SQL type names that DataFusion reads differently from PostgreSQL.

@@ -1,0 +1,187 @@
+//! Tests of PostgreSQL's semantics. The expected rows and error codes are those of PostgreSQL 15.
+
+use crate::fixture::Fixture;
+use thalweg_sql_batch::arrow::datatypes::DataType;
+
+fn fixture() -> Fixture {
+    let fixture = Fixture::new(&["CREATE STREAM t (id INT, k STRING, n INT, big BIGINT, p DECIMAL(10, 2), \
+                                  ts TIMESTAMP) WITH (KAFKA_TOPIC = 't', VALUE_FORMAT = 'JSON');"]);
+    for value in [
+        r#"{"id":1,"k":"a","n":2000000000,"big":9000000000000000000,"p":179.95,"ts":1771070400000}"#,
+        r#"{"id":2,"k":"a","n":2000000000,"big":9000000000000000000,"p":1.25}"#,
+        r#"{"id":3}"#,
+    ] {
+        fixture.reader.push("t", 0, 0, None, Some(value.as_bytes()));
+    }
+    fixture
+}
+
+#[test]
+fn integers_have_postgres_types_and_do_not_wrap() {
+    let fixture = fixture();
+    assert_eq!(fixture.rows("SELECT 7 / 2, -7 % 3, mod(7, 4), -2 ^ 2 = 4, -2147483648"), ["3|-1|3|true|-2147483648"]);
+    assert_eq!(
+        fixture.rows("SELECT sum(n), sum(big), avg(big) = 9000000000000000000 FROM t"),
+        ["4000000000|18000000000000000000|true"]
+    );
+    assert_eq!(fixture.error("SELECT n * 8 FROM t").sqlstate, "22003");
+    assert_eq!(fixture.error("SELECT n + n FROM t").sqlstate, "22003");
+    assert_eq!(fixture.error("SELECT big * 2 FROM t").sqlstate, "22003");
+    assert_eq!(fixture.error("SELECT id / (id - 1) FROM t").sqlstate, "22012");
+    assert_eq!(fixture.error("SELECT id::float8 / 0 FROM t").sqlstate, "22012");
+    assert_eq!(&fixture.error("SELECT sqrt(-id) FROM t").sqlstate[..2], "22");
+}
+
+#[test]
+fn decimals_round_half_away_from_zero() {
+    let fixture = fixture();
+    assert_eq!(
+        fixture.rows(
+            "SELECT round(p, 1), trunc(p, 1), round(p, -1), p::int, ceil(-p), p * 1.19 FROM t WHERE id < 3 ORDER BY id"
+        ),
+        ["180.0|179.9|180|180|-179|214.1405", "1.3|1.2|0|1|-1|1.4875"]
+    );
+    assert_eq!(
+        fixture.rows("SELECT 2 / 3.0, 2.5::int, 2.5::float8::int, 1e3, (0.1::float8 + 0.2)::numeric(20, 17)"),
+        ["0.66666666666666666667|3|2|1000|0.30000000000000000"]
+    );
+    assert_eq!(
+        fixture.rows("SELECT round(avg(p), 10), round(avg(id), 3), round(variance(id), 2) FROM t"),
+        ["90.6000000000|2.000|1.00"]
+    );
+    assert!(fixture.rows("SELECT id FROM t WHERE p = '1.254'").is_empty());
+    assert_eq!(fixture.error("SELECT p::numeric(4, 2) FROM t").sqlstate, "22003");
+}
+
+#[test]
+fn casts_use_postgres_text_formats() {
+    let fixture = fixture();
+    assert_eq!(
+        fixture.rows(
+            "SELECT ts::text, (ts - '2026-02-16')::text, (id > 0)::text, concat(id > 0, NULL, 1.50) FROM t WHERE id = 1"
+        ),
+        ["2026-02-14 12:00:00+00|-1 days -12:00:00|true|t1.50"]
+    );
+    assert_eq!(
+        fixture.rows("SELECT 100::float8::text, 0.00001::float8::text, 1e15::float8::text"),
+        ["100|1e-05|1e+15"]
+    );
+    assert_eq!(fixture.rows("SELECT 'abc'::varchar(2), ' 12 '::int, 'y'::bool"), ["ab|12|true"]);
+    assert_eq!(fixture.error("SELECT k::int FROM t").sqlstate, "22P02");
+}
+
+#[test]
+fn date_arithmetic_follows_the_calendar() {
+    let fixture = fixture();
+    assert_eq!(
+        fixture.rows("SELECT (DATE '2026-03-01' - INTERVAL '7 days')::text, DATE '2026-03-01' - DATE '2026-02-01'"),
+        ["2026-02-22 00:00:00|28"]
+    );
+    assert_eq!(
+        fixture.rows("SELECT (DATE '2026-01-31' + INTERVAL '1 month')::text, (INTERVAL '1 month' / 4)::text"),
+        ["2026-02-28 00:00:00|7 days 12:00:00"]
+    );
+    assert_eq!(
+        fixture.rows(
+            "SELECT (ts AT TIME ZONE 'America/New_York')::text, date_trunc('week', ts)::date FROM t WHERE id = 1"
+        ),
+        ["2026-02-14 07:00:00|2026-02-09"]
+    );
+    assert_eq!(
+        fixture.rows("SELECT (TIMESTAMP '2026-11-01 01:30' AT TIME ZONE 'America/New_York')::text"),
+        ["2026-11-01 06:30:00+00"]
+    );
+    assert_eq!(
+        fixture.rows(
+            "SELECT EXTRACT(epoch FROM ts), EXTRACT(dow FROM ts), age(ts, '2024-12-31')::text FROM t WHERE id = 1"
+        ),
+        ["1771070400.000000|6|1 year 1 mon 14 days 12:00:00"]
+    );
+    assert_eq!(
+        fixture.rows(r#"SELECT to_char(ts, 'YYYY-MM-DD HH12am FMDay "Q"Q') FROM t WHERE id = 1"#),
+        ["2026-02-14 12pm Saturday Q1"]
+    );
+    assert_eq!(fixture.rows("SELECT to_date('3 feb 2026', 'DD Mon YYYY')"), ["2026-02-03"]);
+    assert_eq!(
+        fixture.rows("SELECT INTERVAL '25 hours' > INTERVAL '1 day', now() - INTERVAL '1 day' < current_timestamp"),
+        ["true|true"]
+    );
+    assert_eq!(
+        fixture.rows("SELECT i::text AS s FROM (VALUES (INTERVAL '25:00'), (INTERVAL '1 day')) v (i) ORDER BY i"),
+        ["1 day", "25:00:00"]
+    );
+}
+
+#[test]
+fn patterns_use_postgres_syntax() {
+    let fixture = fixture();
+    assert_eq!(
+        fixture.rows(
+            r"SELECT substring('foobar' FROM 'o(b.)'), regexp_replace('ab', 'b', '$[\&]'), '5%' LIKE '_!%' ESCAPE '!'"
+        ),
+        ["ba|a$[b]|true"]
+    );
+    assert_eq!(
+        fixture.rows("SELECT lpad('hi', 5, 'xy'), rpad('hello', 2), repeat('ab', 2), substring('hello' FROM 0 FOR 3)"),
+        ["xyxhi|he|abab|he"]
+    );
+}
+
+#[test]
+fn set_operations_count_duplicates_and_unify_types() {
+    let fixture = fixture();
+    assert_eq!(fixture.rows("SELECT k FROM t EXCEPT ALL SELECT 'a' ORDER BY 1"), ["a", "NULL"]);
+    assert_eq!(fixture.rows("SELECT k FROM t INTERSECT ALL SELECT 'a'"), ["a"]);
+    assert_eq!(fixture.rows("SELECT (x * 4)::int FROM (SELECT 1 AS x UNION SELECT 1.25) s ORDER BY 1"), ["4", "5"]);
+    assert_eq!(fixture.error("SELECT id FROM t UNION SELECT k FROM t").sqlstate, "42804");
+}
+
+#[test]
+fn clauses_are_not_ignored() {
+    let fixture = fixture();
+    assert_eq!(fixture.rows("SELECT id FROM t ORDER BY id OFFSET 1 ROWS FETCH FIRST 1 ROWS ONLY"), ["2"]);
+    assert_eq!(fixture.rows("SELECT k, count(*) FROM t GROUP BY 1 ORDER BY 2"), ["NULL|1", "a|2"]);
+    assert!(fixture.rows("SELECT id FROM t WHERE id NOT IN (SELECT n FROM t)").is_empty());
+    assert_eq!(fixture.rows("SELECT -id AS id FROM t ORDER BY -id"), ["-3", "-2", "-1"]);
+    assert_eq!(fixture.rows("SELECT sum(id) OVER (ORDER BY id ROWS 1 PRECEDING) FROM t ORDER BY id"), ["1", "3", "5"]);
+}
+
+#[test]
+fn text_is_not_implicitly_a_number() {
+    let fixture = fixture();
+    assert_eq!(&fixture.error("SELECT id FROM t WHERE k = id").sqlstate[..2], "42");
+    assert_eq!(fixture.error("SELECT coalesce(k, id) FROM t").sqlstate, "42804");
+    assert_eq!(&fixture.error("SELECT k + 1 FROM t").sqlstate[..2], "42");
+}
+
+#[test]
+fn result_columns_have_postgres_names_and_types() {
+    let sql = "SELECT 1, length(k), id::bigint, 2::float8, row_number() OVER (), CASE WHEN id = 1 THEN 1 END FROM t";
+    let columns = fixture().run(sql).expect("the query should run").columns;
+    let names: Vec<&str> = columns.iter().map(|column| column.name.as_str()).collect();
+    assert_eq!(names, ["?column?", "length", "id", "float8", "row_number", "case"]);
+    let types: Vec<DataType> = columns.into_iter().map(|column| column.data_type).collect();
+    assert_eq!(
+        types,
+        [DataType::Int32, DataType::Int32, DataType::Int64, DataType::Float64, DataType::Int64, DataType::Int32]
+    );
+}
+
+#[test]
+fn constructs_that_would_differ_from_postgres_are_rejected() {
+    let fixture = fixture();
+    for sql in [
+        "SELECT k::char(3) FROM t",
+        "SELECT to_char(ts, 'J') FROM t",
+        "SELECT id FROM t ORDER BY k FETCH FIRST 1 ROWS WITH TIES",
+        "SELECT -id AS id FROM t ORDER BY id + 1",
+    ] {
+        assert_eq!(fixture.error(sql).sqlstate, "0A000", "{sql}");
+    }
+}
+
+#[test]
+fn equality_of_different_integer_types_is_an_equijoin() {
+    let plan = fixture().rows("EXPLAIN VERBOSE SELECT a.id FROM t a JOIN t b ON a.id + 1 = b.big").join("\n");
+    assert!(plan.contains("HashJoinExec") || plan.contains("SortMergeJoinExec"), "{plan}");
+}
