@@ -2,6 +2,7 @@
 //! - checks: `tidy`, `test [STAGE]`, `libraries`, `fuzz [TARGET..] [--seconds N]`, `sim`, `crash`, `ci`
 //! - long checks: `object-stores`, `soak [--minutes N]`
 //! - comparisons with Apache Kafka: `diff`, `migration`, `bench [CASE..]`
+//! - comparison with PostgreSQL: `sql-diff [--queries N] [--seed S]`
 //! - generated files, packages and downloads: `codegen [--check]`, `book`, `package [--try] [ARCHITECTURE..]`, `peers`
 
 mod bench;
@@ -14,6 +15,7 @@ mod package;
 mod process;
 mod published_crates;
 mod repeat_tests;
+mod sql_diff;
 mod steps;
 mod test_counts;
 mod test_suite;
@@ -34,6 +36,7 @@ fn main() -> ExitCode {
         "test" if repeat_tests::is_requested(&rest) => repeat_tests::run(&workspace_root(), &rest),
         "test" => test_suite::run(&workspace_root(), &rest),
         "diff" => test_suite::run_diff(&workspace_root(), &rest),
+        "sql-diff" => sql_diff::run(&workspace_root(), &rest),
         "migration" => test_suite::run_migration_tests(&workspace_root()),
         "object-stores" => test_suite::run_object_store_tests(&workspace_root(), &rest),
         "peers" => {
@@ -48,7 +51,8 @@ fn main() -> ExitCode {
         "sim" => simulate(&rest),
         "ci" => ci::run(&workspace_root()),
         other => Err(format!(
-            "`{other}` is not a task: try codegen, book, tidy, test, object-stores, libraries, diff, migration, crash, soak, peers, sim, bench, fuzz, package or ci"
+            "`{other}` is not a task: try codegen, book, tidy, test, object-stores, libraries, diff, sql-diff, \
+             migration, crash, soak, peers, sim, bench, fuzz, package or ci"
         )),
     };
     match done {

@@ -143,6 +143,22 @@ pub fn pg8000_dir() -> Result<PathBuf, TestError> {
     })
 }
 
+/// Returns the directory with `initdb` and `postgres`: an installed PostgreSQL server, or else conda-forge's.
+pub fn postgres_server_dir() -> Result<PathBuf, TestError> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let debian = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+    let mut candidates = std::env::split_paths(&path).chain(debian.map(|version| version.path().join("bin")));
+    candidates.find(|dir| dir.join("initdb").exists()).map_or_else(|| object_store_binaries("postgresql"), Ok)
+}
+
+/// Returns a command that compares the results of generated queries on the node `thalweg` and on PostgreSQL.
+pub fn sql_diff_command(thalweg: &Path) -> Result<Command, TestError> {
+    let mut command = Command::new(python_with_clients()?);
+    command.arg(manifests_dir().join("sql_diff.py")).env("PYTHONPATH", pg8000_dir()?);
+    command.arg("--thalweg").arg(thalweg).arg("--postgres").arg(postgres_server_dir()?);
+    Ok(command)
+}
+
 /// Returns the directory with the executables of a conda-forge package that `stores/servers.txt` pins. The conda client
 /// is a Python library, so conda need not be installed.
 pub fn object_store_binaries(package: &str) -> Result<PathBuf, TestError> {

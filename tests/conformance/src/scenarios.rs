@@ -36,6 +36,7 @@ mod monitoring;
 mod operator_tasks;
 mod permissions;
 mod record_commands;
+mod postgres_comparison;
 mod rolling_migration;
 mod schema_benchmarks;
 mod schema_races;
@@ -191,6 +192,7 @@ pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
     ("registrations_get_unique_schema_ids_when_a_node_is_killed", schema_races::concurrent_registrations),
     ("console_pages_work_in_a_browser", console::pages_work_in_browser),
     ("a_consumer_groups_lag_excludes_unreadable_records", consumer_lag::all_tools_report_correct_lag),
+    ("sql_results_equal_those_of_postgres", postgres_comparison::sample_matches),
     ("http_services_authenticate_the_clusters_users", http::services_use_cluster_auth),
     (
         "services_restart_after_kill_9_and_exit_with_their_node",
