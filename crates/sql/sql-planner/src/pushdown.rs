@@ -221,6 +221,12 @@ impl Source {
         Some(plain)
     }
 
+    /// Returns the key with these column values, in the form of [`Source::canonical_key`] but without a window suffix.
+    #[must_use]
+    pub fn lookup_key(&self, values: &[Value]) -> Option<Vec<u8>> {
+        self.key.internal_key_layout().encode_without_schema(values)
+    }
+
     /// Returns the length in bytes of the window suffix of each key.
     #[must_use]
     pub fn window_bytes(&self) -> usize {

@@ -133,31 +133,6 @@ pub struct InsertedRecord {
     pub timestamp: Option<i64>,
 }
 
-/// Splits text into statements, each with its byte offset.
-#[must_use]
-pub fn split_statements(text: &str) -> Vec<(usize, &str)> {
-    let (mut found, mut start, mut at) = (Vec::new(), 0, 0);
-    let bytes = text.as_bytes();
-    let end_after =
-        |from: usize, end: &str| text[from..].find(end).map_or(text.len(), |length| from + length + end.len());
-    while at < text.len() {
-        at = match bytes[at] {
-            quote @ (b'\'' | b'"' | b'`') => end_after(at + 1, std::str::from_utf8(&[quote]).unwrap_or("'")),
-            b'-' if bytes.get(at + 1) == Some(&b'-') => end_after(at, "\n"),
-            b'/' if bytes.get(at + 1) == Some(&b'*') => end_after(at, "*/"),
-            b';' => {
-                found.push((start, &text[start..=at]));
-                start = at + 1;
-                at + 1
-            }
-            _ => at + 1,
-        };
-    }
-    found.push((start, &text[start..]));
-    found.retain(|(_, text)| Parser::new(text).map_or(true, |mut parser| !parser.is_at_end()));
-    found
-}
-
 /// Returns whether a statement changes shared state: streams, tables, types or running queries.
 #[must_use]
 pub fn is_change(statement: &str) -> bool {
@@ -253,6 +228,17 @@ impl Catalog {
     #[must_use]
     pub fn settings(&self) -> &BTreeMap<String, String> {
         &self.settings
+    }
+
+    /// Returns all variables defined with `DEFINE`.
+    #[must_use]
+    pub fn variables(&self) -> &BTreeMap<String, String> {
+        &self.variables
+    }
+
+    /// Removes a property, as `UNSET` does.
+    pub fn unset_property(&mut self, name: &str) {
+        self.settings.remove(name);
     }
 
     /// Returns a copy of this catalog whose `SET` properties and `DEFINE` variables are replaced by those of the
