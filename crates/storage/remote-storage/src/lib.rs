@@ -1,5 +1,6 @@
 //! Object storage for tiered storage: a local directory, S3, Azure Blob Storage, Google Cloud Storage or a compatible
-//! service. Uploads segments, reads them through a bounded cache, and deletes them.
+//! service. Uploads segments, reads them through a bounded cache, and deletes them. [`ExportStore`] writes the
+//! results of SQL queries to the same kinds of stores.
 //!
 //! All calls must run on a dedicated Tokio runtime, separate from the event loops that serve clients. This crate does
 //! not track remote segments or decide which to upload; the `remote-log` crate does.
@@ -10,12 +11,14 @@ mod cache;
 mod cipher;
 mod direct_io;
 mod endpoint;
+mod export;
 mod faulty_store;
 mod http;
 mod reader;
 mod settings;
 mod store;
 
+pub use export::{ExportError, ExportStore, ExportUpload};
 pub use faulty_store::{FaultyMemStore, StoreFaults};
 pub use object_store::ObjectStore;
 pub use reader::{RemoteRecords, RemoteSegmentReader, RemoteSegmentRef, TimestampLookupResult};
