@@ -1,9 +1,12 @@
 //! Fuzz targets for the streaming and Postgres SQL dialects, and for the Postgres protocol after authentication.
 
 use crate::heap::with_heap_limit;
-use pgwire::{Catalog, Column, Connection, Datum, FrontendRequest, Handshake, HandshakeStep, PgType, Query, Relation};
+use pgwire::{
+    Catalog, Column, Connection, Datum, FrontendRequest, Handshake, HandshakeStep, PgType, Query, Relation, Settings,
+};
 use sql_planner::StatementOutcome;
 use std::sync::LazyLock;
+use std::sync::atomic::AtomicBool;
 
 /// The memory allowance for a statement's syntax tree and plan, per input byte.
 const MEMORY_PER_INPUT_BYTE: usize = 16 << 10;
@@ -46,18 +49,17 @@ fn ready_connection() -> Connection {
     *connection
 }
 
-/// Fuzzes a query in the Postgres dialect. It is compiled and run, and its rows are serialized as text and as binary.
+/// Fuzzes a query on the system catalogs. It is compiled and run, and its rows are serialized as text and as binary.
 pub fn fuzz_postgres_sql(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
     let run = || {
         drop(Query::infer_parameter_types(text, &[PgType(0), PgType::INT4], &CATALOG));
         let Ok(query) = Query::new(text, &CATALOG) else { return };
-        let ride = |id: i64| vec![Datum::Int(id), Datum::text("Ulm"), Datum::Timestamp(id)];
-        let rides = vec![ride(1), ride(i64::MAX), ride(i64::MIN), vec![Datum::Null; 3]];
-        let Ok(rows) = query.run(&CATALOG, vec![rides; query.scans().len()]) else { return };
+        let Ok(rows) = query.run(&CATALOG, &mut Settings::default(), &AtomicBool::new(false)) else { return };
         let columns: Vec<Column> = query.columns().into_iter().map(|(name, ty)| Column { name, ty }).collect();
         for format in [pgwire::CopyFormat::Text, pgwire::CopyFormat::Binary] {
-            ready_connection().send_copy_out(&columns, &rows, format);
+            let mut connection = ready_connection();
+            rows.iter().for_each(|row| connection.send_copy_row(row, &columns, format));
         }
     };
     LazyLock::force(&CATALOG);

@@ -2,6 +2,7 @@
 // tidy: table, because each system table's columns are listed here once
 
 use crate::datum::Datum;
+use crate::settings::DEFAULT_SETTINGS;
 use crate::types::{ALL_TYPES, PgType};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -172,37 +173,10 @@ const SYSTEM_TABLES: &[(&str, &str)] = &[
     ),
 ];
 
-/// The settings that clients query, with their values.
-pub(crate) const SESSION_SETTINGS: &[(&str, &str)] = &[
-    ("application_name", ""),
-    ("bytea_output", "hex"),
-    ("client_encoding", "UTF8"),
-    ("client_min_messages", "notice"),
-    ("datestyle", "ISO, MDY"),
-    ("default_transaction_isolation", "read committed"),
-    ("default_transaction_read_only", "off"),
-    ("extra_float_digits", "1"),
-    ("integer_datetimes", "on"),
-    ("intervalstyle", "postgres"),
-    ("jit", "off"),
-    ("lc_collate", "C.UTF-8"),
-    ("max_identifier_length", "63"),
-    ("max_index_keys", "32"),
-    ("search_path", "\"$user\", public"),
-    ("server_encoding", "UTF8"),
-    ("server_version", crate::SERVER_VERSION),
-    ("server_version_num", "150000"),
-    ("standard_conforming_strings", "on"),
-    ("statement_timeout", "0"),
-    ("timezone", "UTC"),
-    ("transaction_isolation", "read committed"),
-    ("transaction_read_only", "off"),
-];
-
-/// Returns the value of a setting as reported to clients.
+/// Returns whether `name`, in lowercase, is a table or view in `pg_catalog`.
 #[must_use]
-pub fn setting_value(name: &str) -> Option<&'static str> {
-    SESSION_SETTINGS.iter().find(|(known, _)| *known == name).map(|(_, value)| *value)
+pub fn is_system_table(name: &str) -> bool {
+    SYSTEM_TABLES.iter().any(|(known, _)| *known == name)
 }
 
 /// OIDs of the built-in Postgres schemas, and of the single user and single database that this server reports.
@@ -328,12 +302,6 @@ impl Catalog {
         Catalog { relations, database: database.to_owned(), version: version.to_owned(), tables }
     }
 
-    /// Returns the name of the relation that a scan reads.
-    #[must_use]
-    pub fn relation_name(&self, scan: &crate::RelationScan) -> &str {
-        &self.relations[scan.relation_index].name
-    }
-
     /// Looks up a system table by name, with or without its schema.
     pub(crate) fn find_system_table(&self, schema: Option<&str>, name: &str) -> Option<Arc<Table>> {
         match schema {
@@ -343,10 +311,9 @@ impl Catalog {
         }
     }
 
-    /// Looks up a user relation and returns its index.
-    pub(crate) fn find_relation(&self, schema: Option<&str>, name: &str) -> Option<usize> {
-        let is_public = schema.is_none_or(|schema| schema == "public");
-        self.relations.iter().position(|relation| is_public && relation.name == name)
+    /// Returns whether a name refers to a user relation.
+    pub(crate) fn is_user_relation(&self, schema: Option<&str>, name: &str) -> bool {
+        schema.is_none_or(|schema| schema == "public") && self.relations.iter().any(|relation| relation.name == name)
     }
 
     /// Looks up a catalog object by OID or by name, and returns both its OID and its name.
@@ -471,7 +438,7 @@ impl SystemTableBuilder<'_> {
         let role = [("rolname", text_datum(USER_NAME)), ("oid", int_datum(OWNER_OID)), ("rolconnlimit", int_datum(-1))];
         self.add_row("pg_roles", &[&role[..], &role_flags].concat());
         self.add_row("pg_user", &[("usename", text_datum(USER_NAME)), ("usesysid", int_datum(OWNER_OID))]);
-        for (name, value) in SESSION_SETTINGS {
+        for (name, value) in DEFAULT_SETTINGS {
             let values = [
                 ("name", text_datum(name)),
                 ("setting", text_datum(value)),
@@ -718,15 +685,4 @@ impl SystemTableBuilder<'_> {
         ];
         self.add_row("pg_indexes", &index_row);
     }
-}
-
-/// Describes which rows a query needs to read from a user-defined table or view.
-#[derive(Clone, Debug, PartialEq)]
-pub struct RelationScan {
-    /// The relation's index in the catalog.
-    pub relation_index: usize,
-    /// Pushed-down conditions that every relevant row satisfies: a column index, an operator such as `<=`, and a value.
-    pub conditions: Vec<(usize, &'static str, Datum)>,
-    /// The maximum number of rows needed.
-    pub limit: Option<usize>,
 }

@@ -28,12 +28,62 @@ pub enum Datum {
     Time(i64),
     /// Microseconds since the Unix epoch.
     Timestamp(i64),
+    /// A timestamp without time zone, in microseconds since 1970-01-01 00:00.
+    LocalTimestamp(i64),
+    /// An interval.
+    Interval(Interval),
     /// An array.
     Array(Arc<[Datum]>),
     /// A record with named fields.
     Record(Arc<[(&'static str, Datum)]>),
     /// An object's OID and name.
     NamedOid(i64, Arc<str>),
+}
+
+/// A value of type `interval`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Interval {
+    /// The number of months.
+    pub months: i32,
+    /// The number of days.
+    pub days: i32,
+    /// The time part, in microseconds.
+    pub micros: i64,
+    /// Whether the text format is that of `intervalstyle = iso_8601` instead of `postgres`.
+    pub is_iso_8601: bool,
+}
+
+impl Interval {
+    fn to_text(self) -> String {
+        let date = [(self.months / 12, "year", 'Y'), (self.months % 12, "mon", 'M'), (self.days, "day", 'D')];
+        let date = date.into_iter().filter(|(count, ..)| *count != 0);
+        let sign = if self.micros < 0 { "-" } else { "" };
+        if self.is_iso_8601 {
+            let date: String = date.map(|(count, _, unit)| format!("{count}{unit}")).collect();
+            let whole = [(self.micros / 3_600_000_000, 'H'), (self.micros / 60_000_000 % 60, 'M')];
+            let mut time: String =
+                whole.iter().filter(|(count, _)| *count != 0).map(|(count, unit)| format!("{count}{unit}")).collect();
+            let micros = self.micros % 60_000_000;
+            if micros != 0 || date.is_empty() && time.is_empty() {
+                let seconds = format_decimal(i128::from(micros), 6);
+                time = format!("{time}{}S", seconds.trim_end_matches('0').trim_end_matches('.'));
+            }
+            return format!("P{date}{}{time}", if time.is_empty() { "" } else { "T" });
+        }
+        // A positive part has an explicit sign if it follows a negative one.
+        let (mut parts, mut follows_negative) = (Vec::new(), false);
+        for (count, unit, _) in date {
+            let (plus, plural) =
+                (if follows_negative && count > 0 { "+" } else { "" }, if count == 1 { "" } else { "s" });
+            parts.push(format!("{plus}{count} {unit}{plural}"));
+            follows_negative = count < 0;
+        }
+        if self.micros != 0 || parts.is_empty() {
+            let sign = if follows_negative && self.micros > 0 { "+" } else { sign };
+            parts.push(format!("{sign}{}", format_time(self.micros.saturating_abs())));
+        }
+        parts.join(" ")
+    }
 }
 
 /// Days from the Unix epoch to the Postgres epoch, 2000-01-01.
@@ -49,8 +99,7 @@ impl Datum {
     }
 
     /// Parses a decimal number. Returns `None` if it is malformed or has too many digits.
-    #[must_use]
-    pub fn parse_numeric(text: &str) -> Option<Datum> {
+    pub(crate) fn parse_numeric(text: &str) -> Option<Datum> {
         let (sign, digits) = text.strip_prefix('-').map_or((1, text.trim_start_matches('+')), |digits| (-1, digits));
         let (int_part, fraction) = digits.split_once('.').unwrap_or((digits, ""));
         let all = format!("{int_part}{fraction}");
@@ -62,15 +111,8 @@ impl Datum {
             .map(|all| Datum::Numeric(sign * all, fraction.len() as u32))
     }
 
-    /// Casts the value to another type. Returns `None` if that type cannot represent it.
-    #[must_use]
-    pub fn try_convert(&self, to: PgType) -> Option<Datum> {
-        self.cast(to)
-    }
-
     /// Returns the length in bytes of a text or binary value, and 0 for other values.
-    #[must_use]
-    pub fn byte_len(&self) -> usize {
+    pub(crate) fn byte_len(&self) -> usize {
         match self {
             Datum::Text(text) => text.len(),
             Datum::Bytes(bytes) => bytes.len(),
@@ -79,23 +121,14 @@ impl Datum {
     }
 
     /// Returns the value's memory usage in bytes. Data that is shared with other values is counted in full.
-    pub(crate) fn memory_bytes(&self) -> usize {
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
         size_of::<Datum>()
             + match self {
                 Datum::Array(items) => items.iter().map(Datum::memory_bytes).sum(),
                 Datum::Record(fields) => fields.iter().map(|(_, value)| value.memory_bytes()).sum(),
                 other => other.byte_len(),
             }
-    }
-
-    /// Formats the value as a SQL literal.
-    #[must_use]
-    pub fn to_literal(&self) -> String {
-        match self {
-            Datum::Null => "NULL".to_owned(),
-            Datum::Int(_) | Datum::Numeric(..) => self.to_text(),
-            other => format!("'{}'", other.to_text().replace('\'', "''")),
-        }
     }
 
     pub(crate) fn is_null(&self) -> bool {
@@ -200,6 +233,8 @@ impl Datum {
                     format_time(micros.rem_euclid(MICROS_PER_DAY))
                 )
             }
+            Datum::LocalTimestamp(micros) => Datum::Timestamp(*micros).to_text().trim_end_matches("+00").to_owned(),
+            Datum::Interval(interval) => interval.to_text(),
             Datum::Array(items) => {
                 let item = |item: &Datum| match item {
                     Datum::Null => "NULL".to_owned(),
@@ -233,7 +268,10 @@ impl Datum {
             (Datum::Bytes(bytes), _) => bytes.to_vec(),
             (Datum::Date(days), _) => days.saturating_sub(POSTGRES_EPOCH_DAYS).to_be_bytes().to_vec(),
             (Datum::Time(micros), _) => micros.to_be_bytes().to_vec(),
-            (Datum::Timestamp(micros), _) => {
+            (Datum::Interval(Interval { months, days, micros, .. }), _) => {
+                [&micros.to_be_bytes()[..], &days.to_be_bytes(), &months.to_be_bytes()].concat()
+            }
+            (Datum::Timestamp(micros) | Datum::LocalTimestamp(micros), _) => {
                 micros.saturating_sub(i64::from(POSTGRES_EPOCH_DAYS) * MICROS_PER_DAY).to_be_bytes().to_vec()
             }
             (value, PgType::NUMERIC) => encode_numeric(&value.to_text()),
@@ -471,6 +509,12 @@ fn binary_to_text(value: &[u8], ty: PgType) -> Option<String> {
                 format_time(micros.rem_euclid(MICROS_PER_DAY))
             )
         }
+        PgType::TIME => format_time(int().filter(|micros| (0..=MICROS_PER_DAY).contains(micros))?),
+        PgType::INTERVAL if value.len() == 16 => {
+            let word = |at: usize| value[at..at + 4].try_into().ok().map(i32::from_be_bytes);
+            let micros = i64::from_be_bytes(value[..8].try_into().ok()?);
+            format!("{} months {} days {micros} microseconds", word(12)?, word(8)?)
+        }
         PgType::BYTEA => Datum::Bytes(value.into()).to_text(),
         PgType(0) | PgType::TEXT | PgType::VARCHAR | PgType::NAME | PgType::JSON | PgType::UNKNOWN | PgType::CHAR => {
             std::str::from_utf8(value).ok()?.to_owned()
@@ -502,34 +546,83 @@ fn binary_array_to_text(value: &[u8], item: PgType) -> Option<String> {
     Some(format!("{{{}}}", items.join(",")))
 }
 
-/// Formats a parameter as a SQL literal. Returns `None` for an unsupported binary format.
-pub(crate) fn parameter_to_literal(value: Option<&[u8]>, kind: u32, is_binary: bool) -> Option<String> {
-    let Some(value) = value else { return Some("NULL".to_owned()) };
-    let ty = PgType(kind);
-    let text = if is_binary { binary_to_text(value, ty)? } else { std::str::from_utf8(value).ok()?.to_owned() };
-    if ty == PgType::BOOL {
-        return Some(if matches!(text.as_str(), "t" | "true" | "1") { "TRUE" } else { "FALSE" }.to_owned());
-    }
-    let is_plain = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit() || b"+-.eE".contains(&byte));
-    let is_number = ty.is_number() && ty != PgType::OID;
-    Some(if is_number && is_plain { text } else { format!("'{}'", text.replace('\'', "''")) })
+/// Formats a parameter as a SQL expression. Returns `None` if the value is invalid or its binary format is unsupported.
+///
+/// With `is_typed`, the expression is cast to the parameter's type, so that the result columns of a query do not depend
+/// on the value. Without it, the expression is a plain literal, which the dialect of `INSERT` and `CREATE` accepts.
+pub(crate) fn parameter_to_literal(
+    value: Option<&[u8]>,
+    ty: PgType,
+    is_binary: bool,
+    is_typed: bool,
+) -> Option<String> {
+    let text = match value {
+        Some(value) if is_binary => Some(binary_to_text(value, ty)?),
+        Some(value) => Some(std::str::from_utf8(value).ok()?.to_owned()),
+        None => None,
+    };
+    text_to_literal(text.as_deref(), ty, is_typed)
 }
 
-/// Returns a placeholder literal of a type, for describing a statement's columns before its parameters are bound.
-pub(crate) fn placeholder_literal(kind: u32) -> String {
-    match PgType(kind) {
-        PgType::BOOL => "TRUE",
-        PgType::DATE | PgType::TIMESTAMP | PgType::TIMESTAMPTZ => "'1970-01-01'",
-        ty if ty.is_number() => "0",
-        ty if ty.element_type().is_some() => "'{}'",
-        _ => "'0'",
+/// Returns whether a parameter needs a cast to have the type `ty`.
+fn needs_cast(ty: PgType) -> bool {
+    use PgType as T;
+    [T::INT2, T::INT4, T::INT8, T::FLOAT4, T::FLOAT8, T::DATE, T::TIME, T::TIMESTAMP, T::TIMESTAMPTZ, T::INTERVAL]
+        .contains(&ty)
+}
+
+fn text_to_literal(text: Option<&str>, ty: PgType, is_typed: bool) -> Option<String> {
+    let cast = |literal: String| if is_typed { format!("CAST({literal} AS {})", ty.name()) } else { literal };
+    let is_data =
+        |ty: &PgType| needs_cast(*ty) || [PgType::BOOL, PgType::NUMERIC, PgType::TEXT, PgType::VARCHAR].contains(ty);
+    let Some(text) = text else {
+        let has_type = needs_cast(ty) || ty == PgType::BOOL || ty == PgType::NUMERIC;
+        return Some(if has_type { cast("NULL".to_owned()) } else { "NULL".to_owned() });
+    };
+    if let Some(item) = ty.element_type().filter(is_data) {
+        let items = array_items(text)?.into_iter().map(|one| text_to_literal(one.as_deref(), item, is_typed));
+        let items = items.collect::<Option<Vec<String>>>()?;
+        let array = format!("ARRAY[{}]", items.join(", "));
+        return Some(if items.is_empty() { cast(array) } else { array });
     }
-    .to_owned()
+    let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
+    let is_number = digits.starts_with(|ch: char| ch.is_ascii_digit() || ch == '.') && text.parse::<f64>().is_ok();
+    // Without the parentheses, a minus sign before the parameter would start a comment.
+    let number = |text: &str| if text.starts_with('-') { format!("({text})") } else { text.to_owned() };
+    // A value must not be mistaken for a reference to a session variable.
+    let quoted = format!("'{}'", text.replace('\'', "''"));
+    let quoted = if text.contains("${") { format!("({})", quoted.replace("${", "$' || '{")) } else { quoted };
+    Some(match ty {
+        PgType::BOOL => if parse_datum(text, ty)? == Datum::Bool(true) { "TRUE" } else { "FALSE" }.to_owned(),
+        PgType::INT2 | PgType::INT4 | PgType::INT8 => cast(number(&text.trim().parse::<i64>().ok()?.to_string())),
+        PgType::FLOAT4 | PgType::FLOAT8 if is_number && !is_typed => number(text),
+        // A cast to `numeric` has a fixed scale, which would round the value.
+        PgType::NUMERIC if is_number && (!is_typed || text.contains(['.', 'e', 'E'])) => number(text),
+        PgType::NUMERIC if is_number => number(&format!("{text}.0")),
+        PgType::BYTEA if is_typed => format!("X'{}'", &parse_datum(text, ty)?.to_text()[2..]),
+        _ if needs_cast(ty) => cast(quoted),
+        _ => quoted,
+    })
+}
+
+/// Returns a placeholder of a type, for describing a statement's columns before its parameters are bound.
+pub(crate) fn placeholder_literal(ty: PgType, is_typed: bool) -> Option<String> {
+    let text = match ty {
+        PgType::DATE | PgType::TIMESTAMP | PgType::TIMESTAMPTZ => "1970-01-01",
+        PgType::TIME => "00:00:00",
+        PgType::INTERVAL => "1 day",
+        PgType::BYTEA => "\\x",
+        ty if ty.element_type().is_some() => "{}",
+        _ => "1",
+    };
+    text_to_literal(Some(text), ty, is_typed)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Datum, decode_numeric, encode_numeric, format_date, format_time, parameter_to_literal, parse_datum};
+    use super::{
+        Datum, Interval, decode_numeric, encode_numeric, format_date, format_time, parameter_to_literal, parse_datum,
+    };
     use crate::types::PgType;
 
     #[test]
@@ -559,12 +652,37 @@ mod tests {
 
     #[test]
     fn bind_parameters_are_converted_to_escaped_sql_literals() {
-        assert_eq!(parameter_to_literal(Some(b"it's"), 25, false).as_deref(), Some("'it''s'"));
-        assert_eq!(parameter_to_literal(Some(&[0, 0, 0, 7]), 23, true).as_deref(), Some("7"));
-        assert_eq!(parameter_to_literal(Some(b"1; DROP"), 23, false).as_deref(), Some("'1; DROP'"));
-        assert_eq!(parameter_to_literal(None, 0, false).as_deref(), Some("NULL"));
-        assert_eq!(parameter_to_literal(Some(&[1]), 600, true), None);
+        let text = |value: &str, ty| parameter_to_literal(Some(value.as_bytes()), ty, false, true);
+        for (value, ty, expected) in [
+            ("it's", PgType::TEXT, Some("'it''s'")),
+            ("${x}", PgType::TEXT, Some("('$' || '{x}')")),
+            ("-7", PgType::INT8, Some("CAST((-7) AS bigint)")),
+            ("1; DROP", PgType::INT4, None),
+            ("1--", PgType::NUMERIC, Some("'1--'")),
+            ("10", PgType::NUMERIC, Some("10.0")),
+            ("yes", PgType::BOOL, Some("TRUE")),
+            ("{}", PgType::INT4.array_type(), Some("CAST(ARRAY[] AS integer[])")),
+        ] {
+            assert_eq!(text(value, ty).as_deref(), expected, "{value}");
+        }
+        let binary = |value: &[u8], ty| parameter_to_literal(Some(value), ty, true, false);
+        assert_eq!(binary(&[0, 0, 0, 7], PgType::INT4).as_deref(), Some("7"));
+        assert_eq!(parameter_to_literal(None, PgType(0), false, true).as_deref(), Some("NULL"));
+        assert_eq!(binary(&[1], PgType(600)), None);
         let array = [0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 23, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0, 4, 0, 0, 0, 9];
-        assert_eq!(parameter_to_literal(Some(&array), 1007, true).as_deref(), Some("'{9}'"));
+        assert_eq!(binary(&array, PgType(1007)).as_deref(), Some("ARRAY[9]"));
+    }
+
+    #[test]
+    fn intervals_are_formatted_in_both_styles() {
+        for (months, days, micros, postgres, iso) in [
+            (0, 0, 0, "00:00:00", "PT0S"),
+            (14, 1, 3_610_500_000, "1 year 2 mons 1 day 01:00:10.5", "P1Y2M1DT1H10.5S"),
+            (0, -1, 60_000_000, "-1 days +00:01:00", "P-1DT1M"),
+            (0, 0, -10_000_000, "-00:00:10", "PT-10S"),
+        ] {
+            let texts = [false, true].map(|is_iso_8601| Interval { months, days, micros, is_iso_8601 }.to_text());
+            assert_eq!(texts, [postgres, iso]);
+        }
     }
 }

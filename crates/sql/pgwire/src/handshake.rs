@@ -22,6 +22,7 @@ pub struct Handshake<'a> {
     credential_store: Option<&'a dyn CredentialStore>,
     offers_tls: bool,
     input: Vec<u8>,
+    startup_parameters: Vec<(String, String)>,
     /// The state of the SCRAM login. `None` until the startup message has been received.
     login: Option<Box<Login<'a>>>,
 }
@@ -54,7 +55,7 @@ impl<'a> Handshake<'a> {
     /// any client that knows it can cancel this connection's statements.
     #[must_use]
     pub fn new(key: CancelKey, credential_store: Option<&'a dyn CredentialStore>, offers_tls: bool) -> Handshake<'a> {
-        Handshake { key, credential_store, offers_tls, input: Vec::new(), login: None }
+        Handshake { key, credential_store, offers_tls, input: Vec::new(), startup_parameters: Vec::new(), login: None }
     }
 
     /// Processes bytes from the client, and appends the response to `output`.
@@ -91,15 +92,12 @@ impl<'a> Handshake<'a> {
             SSL_REQUEST_CODE | GSS_REQUEST_CODE => output.push(b'N'),
             CANCEL_REQUEST_CODE => return Ok(HandshakeStep::Cancel((body.read_i32()?, body.read_i32()?))),
             version if version >> 16 == 3 => {
-                let Some(store) = self.credential_store else { return Ok(self.accept(None)) };
-                let mut user = "";
-                loop {
-                    match body.read_cstring()? {
-                        "" => break,
-                        "user" => user = body.read_cstring()?,
-                        _ => drop(body.read_cstring()?),
-                    }
+                while body.0.first().is_some_and(|byte| *byte != 0) {
+                    self.startup_parameters.push((body.read_cstring()?.to_owned(), body.read_cstring()?.to_owned()));
                 }
+                let Some(store) = self.credential_store else { return Ok(self.accept(None)) };
+                let user = self.startup_parameters.iter().rfind(|(name, _)| name == "user");
+                let user = user.map_or("", |(_, value)| value.as_str());
                 let sasl_server = SaslServer::scram_for_user(ScramHash::Sha256, user);
                 self.login = Some(Box::new(Login { store, user: user.to_owned(), sasl_server, has_started: false }));
                 write_authentication(output, 10, format!("{SCRAM_MECHANISM}\0\0").as_bytes());
@@ -143,7 +141,7 @@ impl<'a> Handshake<'a> {
     }
 
     fn accept(self, user: Option<String>) -> HandshakeStep<'a> {
-        let mut connection = Connection::new(user, self.input);
+        let mut connection = Connection::new(user, self.startup_parameters, self.input);
         let output = connection.output_buffer();
         write_authentication(output, 0, &[]);
         for (name, value) in [

@@ -1,23 +1,26 @@
-//! The server side of the Postgres wire protocol, version 3, for read-only clients.
+//! The server side of the Postgres wire protocol, version 3.
 //!
 //! A [`Handshake`] authenticates a client and creates its [`Connection`], which decodes the client's bytes into a
 //! [`FrontendRequest`]. The caller runs the query, passes columns and rows back, and sends `Connection::output`.
 
 mod catalog;
 mod datum;
+mod error;
 mod handshake;
 mod messages;
 mod portals;
 mod query_engine;
 mod rows;
+mod settings;
 mod types;
 
-pub use catalog::RelationScan;
-pub use catalog::{Catalog, Relation, setting_value};
-pub use datum::Datum;
+pub use catalog::{Catalog, Relation, is_system_table};
+pub use datum::{Datum, Interval};
+pub use error::PgError;
 pub use handshake::{Handshake, HandshakeStep};
-use messages::{Reader, Writer, take_message, write_error};
-pub use query_engine::{PgError, Query};
+use messages::{Reader, Writer, take_message, write_error, write_notice};
+pub use query_engine::Query;
+pub use settings::{SERVER_VERSION, Settings};
 use std::collections::{BTreeMap, VecDeque};
 pub use types::PgType;
 
@@ -96,6 +99,8 @@ struct Cursor {
     rows: VecDeque<Vec<Datum>>,
     /// The size of `rows` when the cursor was declared.
     bytes: usize,
+    /// Whether the cursor was declared `WITH HOLD`, so that it stays open after its transaction commits.
+    is_held: bool,
 }
 
 /// The output format of `COPY`.
@@ -103,8 +108,8 @@ struct Cursor {
 pub enum CopyFormat {
     /// Tab-separated values.
     Text,
-    /// Comma-separated values.
-    Csv,
+    /// CSV with this delimiter.
+    Csv(char),
     /// The Postgres binary format.
     Binary,
 }
@@ -115,6 +120,7 @@ pub type CancelKey = (i32, i32);
 /// A client that has completed its [`Handshake`].
 pub struct Connection {
     user: Option<String>,
+    startup_parameters: Vec<(String, String)>,
     cursors: BTreeMap<String, Cursor>,
     phase: ConnectionPhase,
     input: Vec<u8>,
@@ -128,14 +134,11 @@ pub struct Connection {
     in_transaction: bool,
 }
 
-/// The Postgres version that the server reports. Clients choose their catalog queries based on it, and would assume an
-/// older catalog layout for a version below 12.
-pub const SERVER_VERSION: &str = "15.0";
-
 impl Connection {
-    fn new(user: Option<String>, input: Vec<u8>) -> Connection {
+    fn new(user: Option<String>, startup_parameters: Vec<(String, String)>, input: Vec<u8>) -> Connection {
         Connection {
             user,
+            startup_parameters,
             cursors: BTreeMap::new(),
             phase: ConnectionPhase::Ready,
             input,
@@ -154,6 +157,12 @@ impl Connection {
         self.user.as_deref()
     }
 
+    /// Returns the names and values in the client's startup message.
+    #[must_use]
+    pub fn startup_parameters(&self) -> &[(String, String)] {
+        &self.startup_parameters
+    }
+
     /// Buffers bytes received from the client.
     pub fn receive(&mut self, bytes: &[u8]) {
         self.input.extend_from_slice(bytes);
@@ -170,9 +179,26 @@ impl Connection {
         matches!(self.phase, ConnectionPhase::Terminated)
     }
 
-    /// Sets whether a transaction is open, as reported by the next [`Connection::send_ready_for_query`].
-    pub fn set_transaction(&mut self, is_open: bool) {
-        self.in_transaction = is_open;
+    /// Starts a transaction block, as reported by the next [`Connection::send_ready_for_query`].
+    pub fn begin_transaction(&mut self) {
+        self.in_transaction = true;
+    }
+
+    /// Ends the transaction block and closes the cursors that were not declared `WITH HOLD`.
+    pub fn end_transaction(&mut self) {
+        self.in_transaction = false;
+        self.cursors.retain(|_, cursor| cursor.is_held);
+    }
+
+    /// Removes a prepared statement, or all named ones if `name` is `None`. Returns false if `name` does not exist.
+    pub fn deallocate(&mut self, name: Option<&str>) -> bool {
+        match name {
+            Some(name) => self.statements.remove(name).is_some(),
+            None => {
+                self.statements.retain(|name, _| name.is_empty());
+                true
+            }
+        }
     }
 
     /// Returns the next request, or `None` if more bytes are needed.
@@ -248,24 +274,30 @@ impl Connection {
         self.send_portal_rows(&name, most);
     }
 
-    /// Opens a cursor over `rows`.
+    /// Opens a cursor over `rows`. If `is_held` is true, the cursor stays open after its transaction ends.
     ///
     /// # Errors
-    /// Fails if the connection already has too many open cursors or unfetched rows.
-    pub fn declare_cursor(&mut self, name: &str, columns: Vec<Column>, rows: Vec<Vec<Datum>>) -> Result<(), PgError> {
+    /// Fails if the name is in use, or if the connection already has too many open cursors or unfetched rows.
+    pub fn declare_cursor(
+        &mut self,
+        name: &str,
+        columns: Vec<Column>,
+        rows: Vec<Vec<Datum>>,
+        is_held: bool,
+    ) -> Result<(), PgError> {
+        if self.cursors.contains_key(name) {
+            return error::query_error("42P03", format!("cursor \"{name}\" already exists"));
+        }
         self.check_buffer_limits()?;
         let bytes = name.len() + rows.iter().flatten().map(Datum::memory_bytes).sum::<usize>();
-        self.cursors.insert(name.to_owned(), Cursor { columns, rows: rows.into(), bytes });
+        self.cursors.insert(name.to_owned(), Cursor { columns, rows: rows.into(), bytes, is_held });
         Ok(())
     }
 
     fn check_buffer_limits(&self) -> Result<(), PgError> {
         let sizes = self.portals.values().map(|portal| portal.bytes).chain(self.cursors.values().map(|one| one.bytes));
         if self.cursors.len() >= MAX_STATEMENTS_OR_PORTALS || sizes.sum::<usize>() > MAX_BUFFERED_ROW_BYTES {
-            return query_engine::query_error(
-                "53400",
-                "too many open cursors (limit: 1,000 or 256 MiB of rows); close some",
-            );
+            return error::query_error("53400", "too many open cursors (limit: 1,000 or 256 MiB of rows); close some");
         }
         Ok(())
     }
@@ -296,6 +328,11 @@ impl Connection {
     /// Sends the response to an empty query.
     pub fn send_empty_query(&mut self) {
         Writer::write_message(&mut self.output, b'I', |_| {});
+    }
+
+    /// Sends a NoticeResponse. `severity` is `NOTICE` or `WARNING`.
+    pub fn send_notice(&mut self, severity: &str, message: &str) {
+        write_notice(&mut self.output, severity, message);
     }
 
     /// Fails a statement with an error. `position` is the position of the offending character, counted from 1.

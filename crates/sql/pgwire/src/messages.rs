@@ -25,8 +25,18 @@ pub(crate) fn take_message(
 pub(crate) fn write_error(output: &mut Vec<u8>, code: &str, message: &str, position: Option<usize>) {
     let position = position.map(|position| position.to_string());
     let fields = [(b'S', "ERROR"), (b'V', "ERROR"), (b'C', code), (b'M', message)];
-    Writer::write_message(output, b'E', |to| {
-        for (kind, text) in fields.into_iter().chain(position.as_deref().map(|position| (b'P', position))) {
+    write_fields(output, b'E', fields.into_iter().chain(position.as_deref().map(|position| (b'P', position))));
+}
+
+/// Appends a NoticeResponse.
+pub(crate) fn write_notice(output: &mut Vec<u8>, severity: &str, message: &str) {
+    let code = if severity == "WARNING" { "01000" } else { "00000" };
+    write_fields(output, b'N', [(b'S', severity), (b'V', severity), (b'C', code), (b'M', message)].into_iter());
+}
+
+fn write_fields<'a>(output: &mut Vec<u8>, message_type: u8, fields: impl Iterator<Item = (u8, &'a str)>) {
+    Writer::write_message(output, message_type, |to| {
+        for (kind, text) in fields {
             to.write_byte(kind);
             to.write_cstring(text);
         }

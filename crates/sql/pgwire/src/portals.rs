@@ -5,7 +5,11 @@ use crate::{
     Connection, FrontendRequest, MAX_STATEMENT_TEXT_BYTES, MAX_STATEMENTS_OR_PORTALS, MESSAGE_BYTES_MAX, PgType,
     Portal, PreparedStatement, ProtocolError, datum,
 };
+use sqlparser::dialect::PostgreSqlDialect;
+use sqlparser::keywords::Keyword;
+use sqlparser::tokenizer::{Token, Tokenizer};
 use std::collections::VecDeque;
+use std::ops::Range;
 
 /// Maximum number of parameters that a message can describe.
 const MAX_PARAMETERS: usize = i16::MAX as usize;
@@ -25,12 +29,16 @@ impl Connection {
             self.send_error("26000", "the prepared statement does not exist", None);
             return Ok(());
         };
-        let (mut literals, mut bytes) = (Vec::new(), 0);
+        let (template, mut literals, mut bytes) = (StatementTemplate::new(text), Vec::new(), 0);
         for (at, value) in values.iter().enumerate() {
             let is_binary = formats.get(at).or(formats.first().filter(|_| formats.len() == 1)) == Some(&1);
             let kind = parameter_type_oids.get(at).copied().unwrap_or(0);
-            let Some(literal) = datum::parameter_to_literal(*value, kind, is_binary) else {
-                self.send_error("22P03", "a parameter value is invalid for its type; send it as text", None);
+            let Some(literal) = datum::parameter_to_literal(*value, PgType(kind), is_binary, template.is_typed) else {
+                self.send_error(
+                    "22P03",
+                    "a parameter value is invalid for its type, or its binary format is not supported",
+                    None,
+                );
                 return Ok(());
             };
             bytes += literal.len();
@@ -39,7 +47,7 @@ impl Connection {
                 break;
             }
         }
-        let text = substitute_parameters(text, |number| literals.get(number).cloned());
+        let text = template.fill(|number| literals.get(number).cloned());
         let Some(text) = text.filter(|_| bytes <= MESSAGE_BYTES_MAX) else {
             self.send_error("54000", "the statement with its parameters is larger than 1 MiB", None);
             return Ok(());
@@ -71,7 +79,7 @@ impl Connection {
             self.send_error("26000", "the prepared statement does not exist", None);
             return Ok(None);
         };
-        let count = parameter_count(text).max(parameter_type_oids.len());
+        let count = StatementTemplate::new(text).parameter_count().max(parameter_type_oids.len());
         if count > MAX_PARAMETERS {
             self.send_error("54023", &format!("a statement can have at most {MAX_PARAMETERS} parameters"), None);
             return Ok(None);
@@ -94,8 +102,8 @@ impl Connection {
         let described = self.described.take().and_then(|name| self.statements.get_mut(&name));
         let Some(statement) = described else { return String::new() };
         statement.parameter_type_oids = kinds.iter().map(|kind| kind.0).collect();
-        let filled =
-            substitute_parameters(&statement.text, |at| kinds.get(at).map(|kind| datum::placeholder_literal(kind.0)));
+        let template = StatementTemplate::new(&statement.text);
+        let filled = template.fill(|at| datum::placeholder_literal(*kinds.get(at)?, template.is_typed));
         filled.unwrap_or_else(|| statement.text.clone())
     }
 
@@ -136,40 +144,58 @@ impl Connection {
     }
 }
 
-/// Replaces each parameter reference, such as `$1`, with the parameter's value as a SQL literal. References inside
-/// quotes are left unchanged. Returns `None` if the result is too large.
-pub(super) fn substitute_parameters(text: &str, literal: impl Fn(usize) -> Option<String>) -> Option<String> {
-    let (mut output, mut rest, mut quote) = (String::new(), text, None);
-    while let Some(ch) = rest.chars().next() {
-        rest = &rest[ch.len_utf8()..];
-        match quote {
-            Some(open) if open == ch => quote = None,
-            None if ch == '\'' || ch == '"' => quote = Some(ch),
-            None if ch == '$' => {
-                let digits = rest.len() - rest.trim_start_matches(|digit: char| digit.is_ascii_digit()).len();
-                let number = rest[..digits].parse::<usize>().ok().and_then(|number| number.checked_sub(1));
-                if let Some(literal) = number.and_then(&literal) {
-                    output.push_str(&literal);
-                    if output.len() > MESSAGE_BYTES_MAX {
-                        return None;
-                    }
-                    rest = &rest[digits..];
-                    continue;
-                }
-            }
-            _ => {}
-        }
-        output.push(ch);
-    }
-    Some(output)
+/// The text of a prepared statement, with the positions of its parameter references, such as `$1`.
+pub(super) struct StatementTemplate<'a> {
+    text: &'a str,
+    /// The byte range and the zero-based number of each reference outside quotes and comments.
+    references: Vec<(Range<usize>, usize)>,
+    /// Whether the statement is in PostgreSQL's dialect, in which parameters are cast to their types.
+    is_typed: bool,
 }
 
-/// Returns the highest parameter number in the text.
-fn parameter_count(text: &str) -> usize {
-    let most = std::cell::Cell::new(0);
-    substitute_parameters(text, |number| {
-        most.set(most.get().max(number + 1));
-        None
-    });
-    most.get()
+impl<'a> StatementTemplate<'a> {
+    /// Finds the references. A text that cannot be tokenized has none; it fails when it is parsed.
+    pub(super) fn new(text: &'a str) -> StatementTemplate<'a> {
+        let tokenize = || Tokenizer::new(&PostgreSqlDialect {}, text).tokenize_with_location().unwrap_or_default();
+        let tokens = if text.contains('$') { tokenize() } else { Vec::new() };
+        // The tokenizer reports lines and columns, so walk through the text to find the byte offsets.
+        let (mut line, mut column) = (1_u64, 1_u64);
+        let mut positions = text.char_indices().map(|(offset, ch)| {
+            let position = (offset, line, column);
+            (line, column) = if ch == '\n' { (line + 1, 1) } else { (line, column + 1) };
+            position
+        });
+        let references = tokens.iter().filter_map(|token| {
+            let Token::Placeholder(name) = &token.token else { return None };
+            let number = name.strip_prefix('$')?.parse::<usize>().ok()?.checked_sub(1)?;
+            let start = token.span.start;
+            let (offset, ..) = positions.find(|(_, line, column)| (*line, *column) == (start.line, start.column))?;
+            text[offset..].starts_with(name.as_str()).then(|| (offset..offset + name.len(), number))
+        });
+        let references = references.collect();
+        let first = tokens.iter().map(|token| &token.token).find(|token| !matches!(token, Token::Whitespace(_)));
+        let is_change =
+            matches!(first, Some(Token::Word(word)) if matches!(word.keyword, Keyword::INSERT | Keyword::CREATE));
+        StatementTemplate { text, references, is_typed: !is_change }
+    }
+
+    /// Replaces each reference for which `literal` returns a value. Returns `None` if the result is too large.
+    pub(super) fn fill(&self, literal: impl Fn(usize) -> Option<String>) -> Option<String> {
+        let (mut output, mut copied) = (String::new(), 0);
+        for (range, number) in &self.references {
+            let Some(literal) = literal(*number) else { continue };
+            output.push_str(&self.text[copied..range.start]);
+            output.push_str(&literal);
+            copied = range.end;
+            if output.len() > MESSAGE_BYTES_MAX {
+                return None;
+            }
+        }
+        Some(output + &self.text[copied..])
+    }
+
+    /// Returns the highest parameter number.
+    fn parameter_count(&self) -> usize {
+        self.references.iter().map(|(_, number)| number + 1).max().unwrap_or(0)
+    }
 }

@@ -1,5 +1,4 @@
-//! Executes Postgres-dialect queries over in-memory tables: the system catalogs, and the rows that the caller has read
-//! for a query.
+//! Evaluates queries on the system catalogs and calls of system information functions. It never reads user data.
 //!
 //! A query is compiled once, resolving names and types before any row is seen. The result is a tree of closures over an
 //! [`EvalContext`], which holds the current row and the rows of enclosing queries.
@@ -12,8 +11,10 @@ mod row_sources;
 mod scalar;
 mod select;
 
-use crate::catalog::{Catalog, RelationScan};
+use crate::catalog::Catalog;
 use crate::datum::Datum;
+use crate::error::{PgError, Result, query_error, unsupported_error};
+use crate::settings::Settings;
 use crate::types::PgType;
 use limits::WorkBudget;
 use select::Compiler;
@@ -23,35 +24,15 @@ use sqlparser::parser::Parser;
 use sqlparser::tokenizer::Tokenizer;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::atomic::AtomicBool;
 
-/// A query error.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{message}")]
-pub struct PgError {
-    /// The SQLSTATE code.
-    pub code: &'static str,
-    /// The error message.
-    pub message: String,
-}
-
-pub(crate) type Result<T> = std::result::Result<T, PgError>;
-
-pub(crate) fn query_error<T>(code: &'static str, message: impl Into<String>) -> Result<T> {
-    Err(PgError { code, message: message.into() })
-}
-
-/// Returns the error for a Postgres feature that is not supported.
-pub(crate) fn unsupported_error<T>(feature: impl Into<String>) -> Result<T> {
-    query_error("0A000", feature)
-}
-
-/// The data for one execution of a query, including the rows that the caller read for each of the query's scans.
+/// The data for one execution of a query.
 pub(crate) struct ExecutionData<'a> {
     pub(crate) catalog: &'a Catalog,
-    pub(crate) scanned_rows: Vec<Rows>,
+    pub(crate) settings: RefCell<Settings>,
     /// For each recursive `WITH` query, the rows that it produced in its most recent iteration.
     pub(crate) working_tables: RefCell<Vec<Rows>>,
-    pub(crate) budget: WorkBudget,
+    pub(crate) budget: WorkBudget<'a>,
 }
 
 pub(crate) type Row = Vec<Datum>;
@@ -135,7 +116,6 @@ pub(crate) type RowsFn = Rc<dyn Fn(&EvalContext<'_>) -> Result<Rows>>;
 /// A query that is ready to run.
 pub struct Query {
     node: PlanNode,
-    scans: Vec<RelationScan>,
 }
 
 /// Parses Postgres-dialect SQL. Returns `None` if it is valid but not a single query.
@@ -157,12 +137,10 @@ impl Query {
     /// Compiles a query.
     ///
     /// # Errors
-    /// Returns an error if the text is not a valid query or refers to something that does not exist.
+    /// Returns an error if the text is not a valid query, reads a user relation, or refers to something that does not exist.
     pub fn new(text: &str, catalog: &Catalog) -> std::result::Result<Query, PgError> {
         let Some(query) = parse(text)? else { return query_error("0A000", "only SELECT is supported here") };
-        let mut compiler = Compiler::new(catalog);
-        let node = compiler.compile_query(&query, None)?;
-        Ok(Query { node, scans: compiler.scans })
+        Ok(Query { node: Compiler::new(catalog).compile_query(&query, None)? })
     }
 
     /// Infers the types of a query's parameters. Nonzero entries in `declared` are already known.
@@ -183,12 +161,6 @@ impl Query {
         Ok(compiler.parameter_types.iter().map(|ty| known(ty.get())).collect())
     }
 
-    /// Returns the scans of user relations that the query needs.
-    #[must_use]
-    pub fn scans(&self) -> &[RelationScan] {
-        &self.scans
-    }
-
     /// Returns the result columns.
     #[must_use]
     pub fn columns(&self) -> Vec<(String, PgType)> {
@@ -196,24 +168,28 @@ impl Query {
         self.node.columns.iter().map(|column| (column.name.clone(), known(column.ty))).collect()
     }
 
-    /// Runs the query. `scanned_rows` holds the rows read from the user relations, with one entry per scan in the order
-    /// of [`Query::scans`].
+    /// Runs the query. `set_config` changes `settings`. Another thread can stop the query by setting `is_canceled`.
     ///
     /// # Errors
     /// Returns an error if evaluation fails, for example on an invalid cast.
     pub fn run(
         &self,
         catalog: &Catalog,
-        scanned_rows: Vec<Vec<Vec<Datum>>>,
+        settings: &mut Settings,
+        is_canceled: &AtomicBool,
     ) -> std::result::Result<Vec<Vec<Datum>>, PgError> {
-        let scanned_rows = scanned_rows.into_iter().map(Rc::new).collect();
-        let data =
-            ExecutionData { catalog, scanned_rows, working_tables: RefCell::default(), budget: WorkBudget::default() };
+        let data = ExecutionData {
+            catalog,
+            settings: RefCell::new(settings.clone()),
+            working_tables: RefCell::default(),
+            budget: WorkBudget::new(is_canceled),
+        };
         let env = EvalContext { data: &data, row: &[], group: None, window_values: &[], outer: None };
         let rows = (self.node.rows_fn)(&env)?;
         // Count the full size of every result value against the query's work budget. Values that share memory here
         // become separate copies when the caller serializes the rows.
         rows.iter().flatten().try_for_each(|value| data.budget.charge(value.memory_bytes()))?;
+        *settings = data.settings.take();
         drop(data);
         Ok(Rc::try_unwrap(rows).unwrap_or_else(|rows| rows.to_vec()))
     }

@@ -27,14 +27,18 @@ impl Connection {
         Writer::write_message(&mut self.output, b'n', |_| {});
     }
 
-    /// Buffers a row until it is sent, and returns its encoded size in bytes.
+    /// Buffers a row, and returns the bytes that it occupies in its portal. That is 0 if the row went straight to the
+    /// output, as it does unless the client asked for a limited number of rows.
     pub fn buffer_row(&mut self, row: &[Datum], columns: &[Column]) -> usize {
-        let before = self.output.len();
-        let Some((name, _)) = &self.running_portal else {
+        let Some((name, most)) = &self.running_portal else {
             write_row(row, columns, &[], &mut self.output);
-            return self.output.len() - before;
+            return 0;
         };
         let Some(portal) = self.portals.get_mut(name) else { return 0 };
+        if *most == usize::MAX {
+            write_row(row, columns, &portal.result_formats, &mut self.output);
+            return 0;
+        }
         let mut message = Vec::new();
         write_row(row, columns, &portal.result_formats, &mut message);
         let length = message.len();
@@ -43,34 +47,51 @@ impl Connection {
         length
     }
 
-    /// Sends all rows as the output of a `COPY .. TO STDOUT` statement, and then reports the statement as complete.
-    pub fn send_copy_out(&mut self, columns: &[Column], rows: &[Vec<Datum>], format: CopyFormat) {
-        let is_binary = format == CopyFormat::Binary;
+    /// Starts the output of `COPY .. TO STDOUT` (CopyOutResponse).
+    pub fn begin_copy_out(&mut self, column_count: usize, is_binary: bool) {
         Writer::write_message(&mut self.output, b'H', |to| {
             to.write_byte(u8::from(is_binary));
-            to.write_i16(columns.len() as i16);
-            columns.iter().for_each(|_| to.write_i16(i16::from(is_binary)));
+            to.write_i16(column_count as i16);
+            (0..column_count).for_each(|_| to.write_i16(i16::from(is_binary)));
         });
-        if is_binary {
-            // The header: the signature, no flags, and no header extension.
-            let head = [&b"PGCOPY\n\xff\r\n\0"[..], &[0; 8]].concat();
-            Writer::write_message(&mut self.output, b'd', |to| to.write_raw(&head));
-        }
-        for row in rows {
-            Writer::write_message(&mut self.output, b'd', |to| match format {
-                CopyFormat::Binary => {
-                    to.write_i16(row.len() as i16);
-                    row.iter().zip(columns).for_each(|(value, column)| write_value(value, column.ty, true, to));
-                }
-                CopyFormat::Text | CopyFormat::Csv => to.write_raw(format_copy_line(row, format).as_bytes()),
-            });
-        }
-        if is_binary {
-            Writer::write_message(&mut self.output, b'd', |to| to.write_i16(-1));
-        }
+    }
+
+    /// Sends the next bytes of a `COPY` (CopyData).
+    pub fn send_copy_data(&mut self, bytes: &[u8]) {
+        Writer::write_message(&mut self.output, b'd', |to| to.write_raw(bytes));
+    }
+
+    /// Ends the output of a `COPY` (CopyDone). Complete the statement next.
+    pub fn end_copy_out(&mut self) {
         Writer::write_message(&mut self.output, b'c', |_| {});
-        let tag = format!("COPY {}", rows.len());
-        Writer::write_message(&mut self.output, b'C', |to| to.write_cstring(&tag));
+    }
+
+    /// Starts the output of a `COPY` in one of PostgreSQL's own formats.
+    pub fn begin_copy_rows(&mut self, column_count: usize, format: CopyFormat) {
+        self.begin_copy_out(column_count, format == CopyFormat::Binary);
+        if format == CopyFormat::Binary {
+            // The header: the signature, no flags, and no header extension.
+            self.send_copy_data(&[&b"PGCOPY\n\xff\r\n\0"[..], &[0; 8]].concat());
+        }
+    }
+
+    /// Sends one row of a `COPY` that [`Connection::begin_copy_rows`] started.
+    pub fn send_copy_row(&mut self, row: &[Datum], columns: &[Column], format: CopyFormat) {
+        Writer::write_message(&mut self.output, b'd', |to| match format {
+            CopyFormat::Binary => {
+                to.write_i16(row.len() as i16);
+                row.iter().zip(columns).for_each(|(value, column)| write_value(value, column.ty, true, to));
+            }
+            CopyFormat::Text | CopyFormat::Csv(_) => to.write_raw(format_copy_line(row, format).as_bytes()),
+        });
+    }
+
+    /// Ends a `COPY` that [`Connection::begin_copy_rows`] started. Complete the statement next.
+    pub fn end_copy_rows(&mut self, format: CopyFormat) {
+        if format == CopyFormat::Binary {
+            self.send_copy_data(&(-1_i16).to_be_bytes());
+        }
+        self.end_copy_out();
     }
 }
 
@@ -86,11 +107,11 @@ fn write_row(row: &[Datum], columns: &[Column], formats: &[i16], to: &mut Vec<u8
 /// Formats a `COPY` row as text or CSV.
 fn format_copy_line(row: &[Datum], format: CopyFormat) -> String {
     let value = |value: &Datum| match (value, format) {
-        (Datum::Null, CopyFormat::Csv) => String::new(),
+        (Datum::Null, CopyFormat::Csv(_)) => String::new(),
         (Datum::Null, _) => "\\N".to_owned(),
-        (value, CopyFormat::Csv) => {
+        (value, CopyFormat::Csv(delimiter)) => {
             let text = value.to_text();
-            let is_plain = !text.is_empty() && !text.contains([',', '"', '\n', '\r']);
+            let is_plain = !text.is_empty() && !text.contains([delimiter, '"', '\n', '\r']);
             if is_plain { text } else { format!("\"{}\"", text.replace('"', "\"\"")) }
         }
         (value, _) => {
@@ -98,7 +119,8 @@ fn format_copy_line(row: &[Datum], format: CopyFormat) -> String {
         }
     };
     let values: Vec<String> = row.iter().map(value).collect();
-    values.join(if format == CopyFormat::Csv { "," } else { "\t" }) + "\n"
+    let delimiter = if let CopyFormat::Csv(delimiter) = format { delimiter } else { '\t' };
+    values.join(&delimiter.to_string()) + "\n"
 }
 
 fn write_value(value: &Datum, ty: PgType, is_binary: bool, to: &mut Writer<'_>) {

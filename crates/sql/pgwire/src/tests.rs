@@ -1,7 +1,10 @@
-use crate::portals::substitute_parameters;
-use crate::{Catalog, Column, Connection, Datum, FrontendRequest, Handshake, HandshakeStep, PgType, Query};
+use crate::portals::StatementTemplate;
+use crate::{
+    Catalog, Column, Connection, Datum, FrontendRequest, Handshake, HandshakeStep, PgType, Query, Relation, Settings,
+};
 use auth::{BearerToken, CredentialStore, Credentials, Mechanism, SaslClient, ScramCredential, ScramHash, Secret};
 use std::num::NonZeroU32;
+use std::sync::atomic::AtomicBool;
 
 fn encode_message(kind: u8, body: &[u8]) -> Vec<u8> {
     [&[kind][..], &(body.len() as u32 + 4).to_be_bytes(), body].concat()
@@ -147,8 +150,8 @@ fn http_request_on_postgres_port_is_rejected() {
 
 #[test]
 fn statement_with_too_many_or_too_large_parameters_is_rejected() {
-    assert_eq!(substitute_parameters("a $2 $1", |at| Some(at.to_string())).as_deref(), Some("a 1 0"));
-    assert_eq!(substitute_parameters("$1 $1 $1", |_| Some("x".repeat(400_000))), None);
+    assert_eq!(StatementTemplate::new("a $2 $1").fill(|at| Some(at.to_string())).as_deref(), Some("a 1 0"));
+    assert_eq!(StatementTemplate::new("$1 $1 $1").fill(|_| Some("x".repeat(400_000))), None);
     let mut connection = new_connection();
     connection.receive(&encode_message(b'P', b"\0SELECT $40000\0\0\0"));
     connection.receive(&encode_message(b'D', b"S\0"));
@@ -161,7 +164,8 @@ fn statement_with_too_many_or_too_large_parameters_is_rejected() {
 fn run_query(text: String) -> Result<usize, &'static str> {
     let run = move || {
         let catalog = Catalog::new(Vec::new(), "test", "test");
-        let rows = Query::new(&text, &catalog).and_then(|query| query.run(&catalog, Vec::new()));
+        let rows = Query::new(&text, &catalog)
+            .and_then(|query| query.run(&catalog, &mut Settings::default(), &AtomicBool::new(false)));
         rows.map(|rows| rows.len()).map_err(|error| error.code)
     };
     std::thread::Builder::new()
@@ -215,7 +219,56 @@ fn oversized_or_malformed_queries_are_rejected() {
 fn between_follows_three_valued_logic() {
     let catalog = Catalog::new(Vec::new(), "test", "test");
     let text = "SELECT NULL NOT BETWEEN 1 AND 2, 1 BETWEEN 0 AND NULL, 1 NOT BETWEEN 2 AND NULL, 1 BETWEEN 0 AND 2";
-    let rows =
-        Query::new(text, &catalog).and_then(|query| query.run(&catalog, Vec::new())).expect("the query should run");
+    let rows = Query::new(text, &catalog)
+        .and_then(|query| query.run(&catalog, &mut Settings::default(), &AtomicBool::new(false)))
+        .expect("the query should run");
     assert_eq!(rows, [[Datum::Null, Datum::Null, Datum::Bool(true), Datum::Bool(true)]]);
+}
+
+#[test]
+fn parameters_in_comments_and_quotes_are_not_replaced() {
+    let filled =
+        StatementTemplate::new("-- it's $1\nSELECT '\u{e4}', $1, $$ $1 $$ /* $1 */").fill(|_| Some("7".to_owned()));
+    assert_eq!(filled.as_deref(), Some("-- it's $1\nSELECT '\u{e4}', 7, $$ $1 $$ /* $1 */"));
+}
+
+#[test]
+fn rows_of_an_execute_without_a_limit_go_straight_to_the_output() {
+    let mut connection = new_connection();
+    connection.receive(&encode_message(b'P', b"\0SELECT 1\0\0\0"));
+    connection.receive(&encode_message(b'B', b"\0\0\0\0\0\0\0\0"));
+    connection.receive(&encode_message(b'E', b"\0\0\0\0\0"));
+    assert_eq!(connection.next_request(), Ok(Some(FrontendRequest::Execute("SELECT 1".to_owned()))));
+    assert_eq!(connection.buffer_row(&[Datum::Int(1)], &[Column { name: "n".to_owned(), ty: PgType::INT4 }]), 0);
+    assert!(connection.output_buffer().ends_with(&encode_message(b'D', b"\0\x01\0\0\0\x011")));
+}
+
+#[test]
+fn user_relations_and_inexact_constructs_are_rejected() {
+    let rides =
+        Relation { name: "rides".to_owned(), columns: vec![("id".to_owned(), PgType::INT4)], keys: 0, view: None };
+    let catalog = Catalog::new(vec![rides], "test", "test");
+    for text in [
+        "SELECT * FROM rides",
+        "SELECT 1 FROM pg_class WHERE oid IN (SELECT id FROM rides)",
+        "SELECT DATE '2026-03-01' - INTERVAL '7 days'",
+        "SELECT oid FROM pg_class OFFSET 1 ROWS FETCH FIRST 1 ROWS ONLY",
+        "SELECT 1 EXCEPT ALL SELECT 1",
+    ] {
+        assert_eq!(Query::new(text, &catalog).err().map(|error| error.code), Some("0A000"), "{text}");
+    }
+}
+
+#[test]
+fn set_config_changes_a_setting_or_fails() {
+    let (catalog, mut settings) = (Catalog::new(Vec::new(), "test", "test"), Settings::default());
+    let mut run = |text: &str, is_canceled: bool| {
+        let query = Query::new(text, &catalog).expect("the query should compile");
+        query.run(&catalog, &mut settings, &AtomicBool::new(is_canceled)).map(drop).map_err(|error| error.code)
+    };
+    assert_eq!(run("SELECT set_config('application_name', 'a', false)", false), Ok(()));
+    assert_eq!(run("SELECT set_config('application_name', 'b', false)", true), Err("57014"));
+    assert_eq!(run("SELECT set_config('TimeZone', 'Asia/Tokyo', false)", false), Err("0A000"));
+    assert_eq!(run("SELECT set_config('search_path', 'other', false)", false), Err("0A000"));
+    assert_eq!(settings.get("application_name"), Some("a"));
 }

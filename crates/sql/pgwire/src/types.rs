@@ -97,7 +97,8 @@ impl PgType {
     }
 
     /// Returns the array type whose elements have this type.
-    pub(crate) fn array_type(self) -> PgType {
+    #[must_use]
+    pub fn array_type(self) -> PgType {
         self.type_info().map_or(PgType(1009), |row| PgType(if row.3 == 0 { 1009 } else { row.3 }))
     }
 

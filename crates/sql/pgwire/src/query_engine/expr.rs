@@ -1,7 +1,7 @@
 //! Compiles expressions: resolves names, and infers the types of string literals from their context.
 
 use super::functions::compile_scalar_call;
-use super::names::resolve_type;
+use super::names::{resolve_type, unqualified_name};
 use super::scalar::{arithmetic_result_type, eval_arithmetic, eval_predicate, is_test, matches_like};
 use super::select::{Compiler, Scope, normalize_ident};
 use super::{CompiledExpr, EvalContext, Result, query_error, unsupported_error};
@@ -109,7 +109,11 @@ impl Compiler<'_> {
                     Ok(code)
                 }
             },
-            Expr::Nested(inner) | Expr::Collate { expr: inner, .. } => self.compile_expr(inner, scope),
+            Expr::Nested(inner) => self.compile_expr(inner, scope),
+            Expr::Collate { expr, collation } => match unqualified_name(collation).as_str() {
+                "default" | "C" | "POSIX" => self.compile_expr(expr, scope),
+                other => unsupported_error(format!("collation \"{other}\" is not supported; use \"C\"")),
+            },
             Expr::TypedString(typed) => {
                 let Some(to) = resolve_type(&typed.data_type) else { return unknown_type(&typed.data_type) };
                 Ok(compile_literal(&typed.value.value)?.cast(to))
@@ -211,26 +215,9 @@ impl Compiler<'_> {
         }
     }
 
-    /// Compiles functions that have keyword syntax, such as `EXTRACT` and `SUBSTRING`.
+    /// Compiles functions that have keyword syntax, such as `SUBSTRING`.
     fn compile_keyword_function(&mut self, expr: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
         match expr {
-            Expr::Extract { field, expr, .. } => {
-                let call = format!("extract_{}", field.to_string().to_lowercase());
-                compile_scalar_call(&call, vec![self.compile_expr(expr, scope)?])
-            }
-            Expr::Position { expr, r#in } => {
-                let arguments = vec![self.compile_expr(r#in, scope)?, self.compile_expr(expr, scope)?];
-                compile_scalar_call("strpos", arguments)
-            }
-            Expr::Floor { expr, .. } => compile_scalar_call("floor", vec![self.compile_expr(expr, scope)?]),
-            Expr::Ceil { expr, .. } => compile_scalar_call("ceil", vec![self.compile_expr(expr, scope)?]),
-            Expr::AtTimeZone { timestamp, .. } => self.compile_expr(timestamp, scope),
-            Expr::Interval(interval) => {
-                let value = self.compile_expr(&interval.value, scope)?;
-                let unit = interval.leading_field.as_ref().map(|field| Datum::text(field.to_string()));
-                let unit = CompiledExpr::constant(PgType::TEXT, unit.unwrap_or(Datum::text("")));
-                compile_scalar_call("interval", vec![value, unit])
-            }
             Expr::Substring { expr, substring_from, substring_for, .. } => {
                 let parts = [Some(expr), substring_from.as_ref(), substring_for.as_ref()];
                 let arguments =
@@ -249,7 +236,7 @@ impl Compiler<'_> {
                     parts.into_iter().flatten().map(|part| self.compile_expr(part, scope)).collect::<Result<_>>()?;
                 compile_scalar_call(name, arguments)
             }
-            other => unsupported_error(format!("unsupported expression: {other}")),
+            other => unsupported_error(format!("{other} is not supported in a query on the system catalogs")),
         }
     }
 
@@ -359,7 +346,7 @@ impl Compiler<'_> {
                 })
             }));
         }
-        let ty = arithmetic_result_type(&operator, a.ty, b.ty);
+        let ty = arithmetic_result_type(a.ty, b.ty);
         let (a, b) = coerce_operands(a, b);
         Ok(CompiledExpr::new(ty, move |env| eval_arithmetic(&operator, &a.evaluate(env)?, &b.evaluate(env)?, ty)))
     }

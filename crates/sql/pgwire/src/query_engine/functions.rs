@@ -5,34 +5,23 @@ use super::limits::{check_size, check_total};
 use super::names::unqualified_name;
 use super::select::{Compiler, Scope};
 use super::{CompiledExpr, EvalContext, ExecutionData, Result, query_error, unsupported_error};
-use crate::catalog::{SESSION_SETTINGS, USER_NAME};
-use crate::datum::{Datum, MAX_SCALE, cmp_nulls_last};
+use crate::catalog::USER_NAME;
+use crate::datum::{Datum, cmp_nulls_last};
+use crate::settings::DEFAULT_SETTINGS;
 use crate::types::PgType;
 use sqlparser::ast::{
     DuplicateTreatment, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments, ObjectName,
     OrderByExpr, OrderBySort, WindowType,
 };
 
-const AGGREGATES: &[&str] =
-    &["count", "sum", "min", "max", "avg", "array_agg", "string_agg", "bool_and", "bool_or", "json_agg"];
+const AGGREGATES: &[&str] = &["count", "min", "max", "array_agg", "string_agg", "bool_and"];
 
 /// The SQLSTATE for an aggregate outside a grouped query.
 pub(super) const GROUPING_ERROR_SQLSTATE: &str = "42803";
 
 /// Returns whether `name` is a function that is called without parentheses.
 pub(super) fn is_called_without_parens(name: &str) -> bool {
-    matches!(
-        name,
-        "current_user"
-            | "session_user"
-            | "user"
-            | "current_catalog"
-            | "current_schema"
-            | "current_role"
-            | "current_timestamp"
-            | "current_date"
-            | "localtimestamp"
-    )
+    matches!(name, "current_user" | "session_user" | "user" | "current_catalog" | "current_schema" | "current_role")
 }
 
 /// Returns the columns of a function that returns multi-column rows.
@@ -92,10 +81,6 @@ fn current_schema(_: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
     some_text_datum("public")
 }
 
-fn char_length(a: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
-    Some(Datum::Int(a[0].to_text().chars().count() as i64))
-}
-
 pub(super) fn as_array_items(value: &Datum) -> Option<&[Datum]> {
     if let Datum::Array(items) = value { Some(items) } else { None }
 }
@@ -117,79 +102,44 @@ fn generate_series(a: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
     Some(Datum::Array(std::iter::successors(Some(from), next).take_while(is_in).map(Datum::Int).collect()))
 }
 
-/// Implements `date_trunc`: truncates a timestamp to the hour, day, month and so on.
-fn date_trunc(a: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
-    let Some(Datum::Timestamp(at)) = a[1].cast(PgType::TIMESTAMPTZ) else { return None };
-    let unit = a[0].to_text().to_lowercase();
-    let size = match unit.as_str() {
-        "second" => 1_000_000,
-        "minute" => 60_000_000,
-        "hour" => 3_600_000_000,
-        "day" => 86_400_000_000,
-        "week" => {
-            // Add 3 days so that weeks start on Monday, because the Unix epoch was a Thursday.
-            let days = at.div_euclid(86_400_000_000) + 3;
-            return (days - days.rem_euclid(7) - 3).checked_mul(86_400_000_000).map(Datum::Timestamp);
-        }
-        "month" | "year" => {
-            let day = Datum::Timestamp(at).cast(PgType::DATE)?.to_text();
-            let start = if unit == "month" { format!("{}-01", &day[..7]) } else { format!("{}-01-01", &day[..4]) };
-            return crate::datum::parse_datum(&start, PgType::TIMESTAMPTZ);
-        }
-        _ => return None,
-    };
-    at.checked_sub(at.rem_euclid(size)).map(Datum::Timestamp)
+fn current_setting(a: &[Datum], data: &ExecutionData<'_>) -> Option<Datum> {
+    data.settings.borrow().get(&a[0].to_text().to_lowercase()).map(Datum::text)
 }
 
-/// Returns the function that extracts a field such as `epoch` or `hour` from a time.
-fn field_extractor(field: &'static str) -> fn(&[Datum], &ExecutionData<'_>) -> Option<Datum> {
-    fn to_seconds(value: &Datum) -> Option<f64> {
-        match value {
-            Datum::Time(micros) => Some(*micros as f64 / 1e6),
-            other => match other.cast(PgType::TIMESTAMPTZ)? {
-                Datum::Timestamp(micros) => Some(micros as f64 / 1e6),
-                _ => None,
-            },
+fn set_config(a: &[Datum], data: &ExecutionData<'_>) -> Result<Datum> {
+    if a[2] != Datum::Bool(false) {
+        return unsupported_error("the third argument of set_config must be false; use SET LOCAL instead");
+    }
+    let value = (!a[1].is_null()).then(|| a[1].to_text());
+    data.settings.borrow_mut().set(&a[0].to_text().to_lowercase(), value.as_deref())?;
+    Ok(current_setting(a, data).unwrap_or_default())
+}
+
+fn quote_ident(name: &str) -> String {
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_');
+    if is_plain && !name.is_empty() { name.to_owned() } else { format!("\"{}\"", name.replace('"', "\"\"")) }
+}
+
+/// Implements `format` with the specifiers `%s`, `%I` and `%%`.
+fn format_text(a: &[Datum]) -> Result<Datum> {
+    let (pattern, mut values, mut text) = (a[0].to_text(), a[1..].iter(), String::new());
+    let mut chars = pattern.chars();
+    while let Some(ch) = chars.next() {
+        match (ch == '%').then(|| chars.next()) {
+            None | Some(Some('%')) => text.push(ch),
+            Some(Some(specifier @ ('s' | 'I'))) => {
+                let Some(value) = values.next().map(Datum::to_text) else {
+                    return query_error("22023", "too few arguments for format()");
+                };
+                text += &if specifier == 'I' { quote_ident(&value) } else { value };
+            }
+            Some(_) => return unsupported_error("format() supports only %s and %I on the system catalogs"),
         }
     }
-    match field {
-        "epoch" => |a, _| Some(Datum::Float(to_seconds(&a[0])?)),
-        "hour" => |a, _| Some(Datum::Float((to_seconds(&a[0])? / 3600.0).floor().rem_euclid(24.0))),
-        "minute" => |a, _| Some(Datum::Float((to_seconds(&a[0])? / 60.0).floor().rem_euclid(60.0))),
-        _ => |a, _| Some(Datum::Float(to_seconds(&a[0])?.rem_euclid(60.0))),
-    }
-}
-
-/// Parses an interval such as `'5 minutes'` into microseconds.
-fn parse_interval(a: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
-    let text = format!("{} {}", a[0].to_text(), a[1].to_text()).to_lowercase();
-    let (mut words, mut micros) = (text.split_whitespace(), 0.0);
-    while let Some(count) = words.next() {
-        let count: f64 = count.parse().ok()?;
-        micros += count
-            * match words.next().unwrap_or("second").trim_end_matches('s') {
-                "microsecond" => 1.0,
-                "millisecond" | "m" => 1e3,
-                "second" | "sec" => 1e6,
-                "minute" | "min" => 6e7,
-                "hour" | "h" => 3.6e9,
-                "day" | "d" => 8.64e10,
-                "week" => 6.048e11,
-                "month" | "mon" => 2.592e12,
-                "year" => 3.15576e13,
-                _ => return None,
-            };
-    }
-    Some(Datum::Time(micros as i64))
-}
-
-fn current_setting(a: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
-    let name = a[0].to_text().to_lowercase();
-    SESSION_SETTINGS.iter().find(|(known, _)| *known == name).and_then(|(_, value)| some_text_datum(*value))
+    Ok(Datum::text(text))
 }
 
 const SCALAR_FUNCTIONS: &[FunctionDef] = &[
-    ("pg_sleep", PgType::VOID, |_, _| some_text_datum("")),
     ("version", PgType::TEXT, |_, data| some_text_datum(data.catalog.version.as_str())),
     ("current_database", PgType::NAME, current_database),
     ("current_catalog", PgType::NAME, current_database),
@@ -203,11 +153,8 @@ const SCALAR_FUNCTIONS: &[FunctionDef] = &[
         Some(Datum::Array(all[usize::from(a[0] != Datum::Bool(true))..].into()))
     }),
     ("current_setting", PgType::TEXT, current_setting),
-    ("set_config", PgType::TEXT, |a, _| Some(a[1].clone())),
     ("pg_get_userbyid", PgType::NAME, current_user),
     ("pg_backend_pid", PgType::INT4, |_, _| Some(Datum::Int(1))),
-    ("pg_cancel_backend", PgType::BOOL, always_true),
-    ("pg_terminate_backend", PgType::BOOL, always_true),
     ("pg_advisory_unlock_all", PgType::VOID, |_, _| some_text_datum("")),
     ("pg_encoding_to_char", PgType::NAME, |_, _| some_text_datum("UTF8")),
     ("pg_my_temp_schema", PgType::OID, always_zero),
@@ -249,34 +196,17 @@ const SCALAR_FUNCTIONS: &[FunctionDef] = &[
     ("pg_size_pretty", PgType::TEXT, |a, _| some_text_datum(format!("{} bytes", a[0].as_int()?))),
     ("to_regclass", PgType::REGCLASS, |a, data| data.catalog.resolve_object(&a[0], PgType::REGCLASS)),
     ("to_regtype", PgType::REGTYPE, |a, data| data.catalog.resolve_object(&a[0], PgType::REGTYPE)),
-    ("quote_ident", PgType::TEXT, |a, _| {
-        let name = a[0].to_text();
-        let is_plain = name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_');
-        some_text_datum(if is_plain && !name.is_empty() { name } else { format!("\"{}\"", name.replace('"', "\"\"")) })
-    }),
-    ("quote_literal", PgType::TEXT, |a, _| some_text_datum(format!("'{}'", a[0].to_text().replace('\'', "''")))),
+    ("quote_ident", PgType::TEXT, |a, _| some_text_datum(quote_ident(&a[0].to_text()))),
     ("parse_ident", PgType(1009), |a, _| {
         let name = a[0].to_text();
         Some(Datum::Array(name.split('.').map(|part| Datum::text(part.trim_matches('"'))).collect()))
     }),
     ("like_escape", PgType::TEXT, |a, _| Some(a[0].clone())),
     ("lower", PgType::TEXT, |a, _| some_text_datum(a[0].to_text().to_lowercase())),
-    ("upper", PgType::TEXT, |a, _| some_text_datum(a[0].to_text().to_uppercase())),
-    ("length", PgType::INT4, char_length),
-    ("char_length", PgType::INT4, char_length),
     ("btrim", PgType::TEXT, |a, _| trim(a, true, true)),
     ("ltrim", PgType::TEXT, |a, _| trim(a, true, false)),
     ("rtrim", PgType::TEXT, |a, _| trim(a, false, true)),
     ("replace", PgType::TEXT, |a, _| some_text_datum(a[0].to_text().replace(&a[1].to_text(), &a[2].to_text()))),
-    ("strpos", PgType::INT4, |a, _| {
-        let value = a[0].to_text();
-        let at = value.find(&a[1].to_text()).map_or(0, |at| value[..at].chars().count() + 1);
-        Some(Datum::Int(at as i64))
-    }),
-    ("split_part", PgType::TEXT, |a, _| {
-        let (value, by) = (a[0].to_text(), a[1].to_text());
-        some_text_datum(value.split(&by).nth(usize::try_from(a[2].as_int()?.checked_sub(1)?).ok()?).unwrap_or(""))
-    }),
     ("substring", PgType::TEXT, |a, _| {
         let value = a[0].to_text();
         if let Datum::Text(pattern) = &a[1] {
@@ -302,32 +232,11 @@ const SCALAR_FUNCTIONS: &[FunctionDef] = &[
     ("array_upper", PgType::INT4, |a, _| {
         Some(as_array_items(&a[0])?.len()).filter(|n| *n > 0).map(|n| Datum::Int(n as i64))
     }),
-    ("cardinality", PgType::INT4, |a, _| Some(Datum::Int(as_array_items(&a[0])?.len() as i64))),
     ("array_lower", PgType::INT4, |a, _| if as_array_items(&a[0])?.is_empty() { None } else { Some(Datum::Int(1)) }),
-    ("array_position", PgType::INT4, |a, _| {
-        as_array_items(&a[0])?.iter().position(|item| *item == a[1]).map(|at| Datum::Int(at as i64 + 1))
-    }),
     ("array_remove", PgType(1009), |a, _| {
         Some(Datum::Array(as_array_items(&a[0])?.iter().filter(|item| **item != a[1]).cloned().collect()))
     }),
-    ("date_trunc", PgType::TIMESTAMPTZ, date_trunc),
-    ("extract_epoch", PgType::NUMERIC, |a, data| field_extractor("epoch")(a, data)),
-    ("extract_hour", PgType::NUMERIC, |a, data| field_extractor("hour")(a, data)),
-    ("extract_minute", PgType::NUMERIC, |a, data| field_extractor("minute")(a, data)),
-    ("extract_second", PgType::NUMERIC, |a, data| field_extractor("second")(a, data)),
-    ("interval", PgType::INTERVAL, parse_interval),
     ("age", PgType::INT4, always_zero),
-    ("floor", PgType::FLOAT8, |a, _| Some(Datum::Float(a[0].as_float()?.floor()))),
-    ("ceil", PgType::FLOAT8, |a, _| Some(Datum::Float(a[0].as_float()?.ceil()))),
-    ("round", PgType::NUMERIC, |a, _| {
-        let places = a.get(1).map_or(Some(0), Datum::as_int)?;
-        Datum::parse_numeric(&format!(
-            "{:.*}",
-            usize::try_from(places.min(i64::from(MAX_SCALE))).ok()?,
-            a[0].as_float()?
-        ))
-    }),
-    ("abs", PgType::NUMERIC, |a, _| Some(Datum::Float(a[0].as_float()?.abs()))),
 ];
 
 /// Set-returning functions.
@@ -339,11 +248,12 @@ const SET_RETURNING_FUNCTIONS: &[FunctionDef] = &[
         Some(Datum::Array((1..).zip(as_array_items(&a[0])?).map(record).collect()))
     }),
     ("pg_get_keywords", PgType::RECORD, |_, _| Some(Datum::Array([].into()))),
-    ("pg_show_all_settings", PgType::RECORD, |_, _| {
-        let record = |(name, value): &(&str, &str)| {
-            Datum::Record([("name", Datum::text(*name)), ("setting", Datum::text(*value))].into())
+    ("pg_show_all_settings", PgType::RECORD, |_, data| {
+        let record = |(name, _): &(&str, &str)| {
+            let setting = data.settings.borrow().get(name).map(Datum::text).unwrap_or_default();
+            Datum::Record([("name", Datum::text(*name)), ("setting", setting)].into())
         };
-        Some(Datum::Array(SESSION_SETTINGS.iter().map(record).collect()))
+        Some(Datum::Array(DEFAULT_SETTINGS.iter().map(record).collect()))
     }),
 ];
 
@@ -378,6 +288,9 @@ impl Compiler<'_> {
 
     pub(super) fn compile_call(&mut self, function: &Function, scope: &Scope<'_>) -> Result<CompiledExpr> {
         let name = unqualified_name(&function.name);
+        if matches!(function.over, Some(WindowType::NamedWindow(_))) || !function.within_group.is_empty() {
+            return unsupported_error("named windows and WITHIN GROUP are not supported on the system catalogs");
+        }
         if let Some(WindowType::WindowSpec(window)) = &function.over {
             if name != "row_number" {
                 return unsupported_error(format!(
@@ -440,8 +353,6 @@ impl Compiler<'_> {
         let input = first.as_ref().map_or(PgType::INT4, |first| first.ty);
         let ty = match (name, input) {
             ("count", _) => PgType::INT8,
-            ("sum", PgType::INT2 | PgType::INT4) => PgType::INT8,
-            ("sum" | "avg", PgType::INT8) | ("avg", PgType::INT2 | PgType::INT4) => PgType::NUMERIC,
             ("array_agg", ty) => {
                 if ty == PgType::UNKNOWN {
                     PgType::TEXT.array_type()
@@ -450,8 +361,7 @@ impl Compiler<'_> {
                 }
             }
             ("string_agg", _) => PgType::TEXT,
-            ("bool_and" | "bool_or", _) => PgType::BOOL,
-            ("json_agg", _) => PgType::JSON,
+            ("bool_and", _) => PgType::BOOL,
             (_, ty) => ty,
         };
         let (name, keeps_null) = (name.to_owned(), name == "array_agg" || first.is_none());
@@ -482,7 +392,7 @@ impl Compiler<'_> {
                 values.dedup();
             }
             let between = between.as_ref().map(|between| between.evaluate(env)).transpose()?;
-            compute_aggregate(&name, values, ty, between)
+            compute_aggregate(&name, values, between)
         }))
     }
 }
@@ -493,7 +403,7 @@ pub(super) fn compile_scalar_call(name: &str, arguments: Vec<CompiledExpr>) -> R
         return query_error("42883", format!("function {name} takes at least {} arguments", required_arguments(name)));
     }
     match name {
-        "coalesce" | "greatest" | "least" | "nullif" | "ifnull" => return compile_conditional(name, arguments),
+        "coalesce" | "nullif" => return compile_conditional(name, arguments),
         "unnest" => {
             let Some(array) = arguments.into_iter().next() else {
                 return query_error("42883", "unnest requires an array argument");
@@ -515,13 +425,12 @@ pub(super) fn compile_scalar_call(name: &str, arguments: Vec<CompiledExpr>) -> R
             };
             return Ok(CompiledExpr { is_set: true, ..CompiledExpr::new(PgType::INT4, run) });
         }
-        "concat" => {
+        "set_config" => {
             return Ok(CompiledExpr::new(PgType::TEXT, move |env| {
-                let parts: Vec<String> = eval_arguments(&arguments, env)?.iter().map(Datum::to_text).collect();
-                Ok(Datum::text(parts.concat()))
+                set_config(&eval_arguments(&arguments, env)?, env.data)
             }));
         }
-        "json_build_object" | "jsonb_build_object" => {
+        "json_build_object" => {
             return Ok(CompiledExpr::new(PgType::JSON, move |env| {
                 let parts = eval_arguments(&arguments, env)?;
                 let pair = |pair: &[Datum]| {
@@ -531,16 +440,7 @@ pub(super) fn compile_scalar_call(name: &str, arguments: Vec<CompiledExpr>) -> R
             }));
         }
         "format" => {
-            return Ok(CompiledExpr::new(PgType::TEXT, move |env| {
-                let parts: Vec<String> = eval_arguments(&arguments, env)?.iter().map(Datum::to_text).collect();
-                let mut parts = parts.into_iter();
-                let pattern = parts.next().unwrap_or_default().replace("%I", "%s").replace("%L", "%s");
-                let filled = pattern
-                    .split("%s")
-                    .map(str::to_owned)
-                    .reduce(|all, next| all + &parts.next().unwrap_or_default() + &next);
-                Ok(Datum::text(filled.unwrap_or_default()))
-            }));
+            return Ok(CompiledExpr::new(PgType::TEXT, move |env| format_text(&eval_arguments(&arguments, env)?)));
         }
         _ => {}
     }
@@ -551,7 +451,7 @@ pub(super) fn compile_scalar_call(name: &str, arguments: Vec<CompiledExpr>) -> R
     let (is_set, run, ty) = (set.is_some(), *run, *ty);
     // Some functions return the type of their first argument.
     let ty = match (name, arguments.first()) {
-        ("array_remove" | "abs", Some(first)) if first.ty != PgType::UNKNOWN => first.ty,
+        ("array_remove", Some(first)) if first.ty != PgType::UNKNOWN => first.ty,
         _ => ty,
     };
     let name = name.to_owned();
@@ -576,9 +476,9 @@ fn eval_arguments(arguments: &[CompiledExpr], env: &EvalContext<'_>) -> Result<V
 /// Returns the minimum number of arguments that a function requires.
 fn required_arguments(name: &str) -> usize {
     match name {
-        "replace" | "split_part" => 3,
-        "set_config" | "strpos" | "substring" | "string_to_array" | "array_to_string" | "array_position"
-        | "array_remove" | "date_trunc" | "interval" | "generate_series" | "nullif" => 2,
+        "replace" | "set_config" => 3,
+        "substring" | "string_to_array" | "array_to_string" | "array_remove" | "generate_series" | "nullif" => 2,
+        "format" => 1,
         "version"
         | "current_database"
         | "pg_backend_pid"
@@ -587,8 +487,7 @@ fn required_arguments(name: &str) -> usize {
         | "pg_is_in_recovery"
         | "pg_get_keywords"
         | "pg_show_all_settings"
-        | "json_build_object"
-        | "jsonb_build_object" => 0,
+        | "json_build_object" => 0,
         name => usize::from(
             !is_called_without_parens(name)
                 && SCALAR_FUNCTIONS.iter().chain(SET_RETURNING_FUNCTIONS).any(|(known, ..)| *known == name),
@@ -638,8 +537,6 @@ fn compile_conditional(name: &str, arguments: Vec<CompiledExpr>) -> Result<Compi
                     Some(&values[0])
                 }
             }
-            "greatest" => known.max_by(|a, b| cmp_nulls_last(a, b)),
-            "least" => known.min_by(|a, b| cmp_nulls_last(a, b)),
             _ => known.next(),
         }
         .cloned()
@@ -648,28 +545,18 @@ fn compile_conditional(name: &str, arguments: Vec<CompiledExpr>) -> Result<Compi
 }
 
 /// Computes an aggregate from its input values.
-fn compute_aggregate(name: &str, values: Vec<Datum>, ty: PgType, between: Option<Datum>) -> Result<Datum> {
-    let sum = |ty: PgType| {
-        let mut values = values.iter();
-        let first = values.next().cloned().unwrap_or_default().cast(ty).unwrap_or_default();
-        values.try_fold(first, |sum, value| super::scalar::eval_arithmetic("+", &sum, value, ty))
-    };
-    if matches!(name, "json_agg" | "string_agg") {
+fn compute_aggregate(name: &str, values: Vec<Datum>, between: Option<Datum>) -> Result<Datum> {
+    if name == "string_agg" {
         check_total(&values)?;
         check_size(values.len().saturating_mul(between.as_ref().map_or(0, |between| between.to_text().len())))?;
     }
     Ok(match name {
         "count" => Datum::Int(values.len() as i64),
-        "sum" => sum(ty)?,
-        "avg" if values.is_empty() => Datum::Null,
-        "avg" => super::scalar::eval_arithmetic("/", &sum(ty)?, &Datum::Int(values.len() as i64), ty)?,
         "min" => values.into_iter().min_by(cmp_nulls_last).unwrap_or_default(),
         "max" => values.into_iter().max_by(cmp_nulls_last).unwrap_or_default(),
         _ if values.is_empty() => Datum::Null,
         "array_agg" => Datum::Array(values.into()),
         "bool_and" => Datum::Bool(values.iter().all(|value| *value == Datum::Bool(true))),
-        "bool_or" => Datum::Bool(values.contains(&Datum::Bool(true))),
-        "json_agg" => Datum::text(format!("[{}]", values.iter().map(datum_to_json).collect::<Vec<_>>().join(", "))),
         _ => {
             let texts: Vec<String> = values.iter().map(Datum::to_text).collect();
             Datum::text(texts.join(&between.unwrap_or_default().to_text()))

@@ -7,6 +7,7 @@ use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 use std::cell::Cell;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Maximum number of tokens in a query.
 const TOKENS_MAX: usize = 100_000;
@@ -122,13 +123,22 @@ impl Compiler<'_> {
 }
 
 /// Counts the units of work that a running query has done, to enforce `MAX_WORK_UNITS`.
-#[derive(Default)]
-pub(crate) struct WorkBudget(Cell<usize>);
+pub(crate) struct WorkBudget<'a> {
+    used: Cell<usize>,
+    is_canceled: &'a AtomicBool,
+}
 
-impl WorkBudget {
+impl<'a> WorkBudget<'a> {
+    pub(crate) fn new(is_canceled: &'a AtomicBool) -> WorkBudget<'a> {
+        WorkBudget { used: Cell::new(0), is_canceled }
+    }
+
     pub(crate) fn charge(&self, work: usize) -> Result<()> {
-        self.0.set(self.0.get().saturating_add(work));
-        if self.0.get() > MAX_WORK_UNITS {
+        if self.is_canceled.load(Ordering::Relaxed) {
+            return query_error("57014", "the statement was canceled");
+        }
+        self.used.set(self.used.get().saturating_add(work));
+        if self.used.get() > MAX_WORK_UNITS {
             return query_error("54000", "the query needs too much memory or time; add a condition or LIMIT");
         }
         Ok(())

@@ -2,14 +2,11 @@
 
 use super::functions::as_array_items;
 use super::names::{schema_name, unqualified_name};
-use super::select::{
-    COLUMNS_MAX, CommonTableExpr, Compiler, ROWS_MAX, Scope, extract_pushdown_condition, normalize_ident,
-};
+use super::select::{COLUMNS_MAX, CommonTableExpr, Compiler, ROWS_MAX, Scope, normalize_ident};
 use super::{
     CompiledExpr, EvalContext, ExecutionData, PlanNode, Result, Row, Rows, RowsFn, ScopeColumn, query_error,
     unsupported_error,
 };
-use crate::catalog::RelationScan;
 use crate::datum::{Datum, cmp_nulls_last};
 use crate::types::PgType;
 use sqlparser::ast::{
@@ -71,9 +68,9 @@ impl Compiler<'_> {
         self.compile_nested(from.iter().map(|table| 1 + table.joins.len()).sum(), |this| {
             let mut all = PlanNode { columns: Vec::new(), rows_fn: Rc::new(|_| Ok(Rc::new(vec![Row::new()]))) };
             for table in from {
-                all = this.compile_join(all, &table.relation, None, tests, outer)?;
+                all = this.compile_join(all, &table.relation, None, outer)?;
                 for join in &table.joins {
-                    all = this.compile_join(all, &join.relation, Some(&join.join_operator), tests, outer)?;
+                    all = this.compile_join(all, &join.relation, Some(&join.join_operator), outer)?;
                 }
                 all = this.push_down_filters(all, tests)?;
             }
@@ -86,15 +83,11 @@ impl Compiler<'_> {
     fn push_down_filters(&mut self, node: PlanNode, tests: &mut Vec<&Expr>) -> Result<PlanNode> {
         let mut ready = Vec::new();
         tests.retain(|test| {
-            let (scans, windows) = (self.scans.len(), self.windows.len());
-            let compiled = self.compile_expr(test, &Scope::new(&node.columns, None));
-            if let Ok(code) =
-                compiled.and_then(|code| if self.scans.len() == scans { Ok(code) } else { unsupported_error("") })
-            {
+            let windows = self.windows.len();
+            if let Ok(code) = self.compile_expr(test, &Scope::new(&node.columns, None)) {
                 ready.push(code);
                 return false;
             }
-            self.scans.truncate(scans);
             self.windows.truncate(windows);
             true
         });
@@ -121,7 +114,6 @@ impl Compiler<'_> {
         left: PlanNode,
         right: &TableFactor,
         join_operator: Option<&JoinOperator>,
-        tests: &[&Expr],
         outer: Option<&Scope<'_>>,
     ) -> Result<PlanNode> {
         let (keeps_left, keeps_right, constraint) = match join_operator {
@@ -133,8 +125,7 @@ impl Compiler<'_> {
             Some(other) => return unsupported_error(format!("unsupported join type: {other:?}")),
         };
         let around = Scope::new(&left.columns, outer);
-        let pushed = if join_operator.is_none() { tests } else { &[] };
-        let right = self.compile_table_factor(right, pushed, &around)?;
+        let right = self.compile_table_factor(right, &around)?;
         let is_lateral = around.is_referenced.get();
         let columns = [&left.columns[..], &right.columns[..]].concat();
         if columns.len() > COLUMNS_MAX {
@@ -208,9 +199,9 @@ impl Compiler<'_> {
         }
     }
 
-    fn compile_table_factor(&mut self, factor: &TableFactor, tests: &[&Expr], around: &Scope<'_>) -> Result<PlanNode> {
+    fn compile_table_factor(&mut self, factor: &TableFactor, around: &Scope<'_>) -> Result<PlanNode> {
         match factor {
-            TableFactor::Table { name, alias, args: None, .. } => self.compile_table(name, alias.as_ref(), tests),
+            TableFactor::Table { name, alias, args: None, .. } => self.compile_table(name, alias.as_ref()),
             TableFactor::Table { name, alias, args: Some(args), with_ordinality, .. } => {
                 self.compile_table_function(name, &args.args, alias.as_ref(), *with_ordinality, around)
             }
@@ -241,7 +232,7 @@ impl Compiler<'_> {
         }
     }
 
-    fn compile_table(&mut self, name: &ObjectName, alias: Option<&TableAlias>, tests: &[&Expr]) -> Result<PlanNode> {
+    fn compile_table(&mut self, name: &ObjectName, alias: Option<&TableAlias>) -> Result<PlanNode> {
         let (schema, name) = (schema_name(name), unqualified_name(name));
         let known = self.ctes.iter().rposition(|(known, ..)| schema.is_none() && *known == name);
         if let Some(at) = known {
@@ -249,19 +240,12 @@ impl Compiler<'_> {
         }
         let named =
             |(column, ty): &(String, PgType)| ScopeColumn { table: String::new(), name: column.clone(), ty: *ty };
-        if let Some(relation_index) = self.catalog.find_relation(schema.as_deref(), &name) {
-            let columns = self.catalog.relations[relation_index].columns.iter().map(named).collect();
-            let columns = apply_alias(columns, alias, &name);
-            let mut constants = Compiler { depth: self.depth, size: self.size, ..Compiler::new(self.catalog) };
-            let mut constant = |expr: &Expr| constants.compile_expr(expr, &Scope::new(&[], None)).ok()?.constant;
-            let conditions =
-                tests.iter().filter_map(|test| extract_pushdown_condition(test, &columns, &mut constant)).collect();
-            self.size = constants.size;
-            let scan = self.scans.len();
-            self.scans.push(RelationScan { relation_index, conditions, limit: None });
-            return Ok(PlanNode { columns, rows_fn: Rc::new(move |env| Ok(env.data.scanned_rows[scan].clone())) });
-        }
         let Some(table) = self.catalog.find_system_table(schema.as_deref(), &name) else {
+            if self.catalog.is_user_relation(schema.as_deref(), &name) {
+                return unsupported_error(format!(
+                    "a query cannot read both the system catalogs and \"{name}\"; use separate queries"
+                ));
+            }
             let name = schema.map_or_else(|| name.clone(), |schema| format!("{schema}.{name}"));
             return query_error("42P01", format!("relation \"{name}\" does not exist"));
         };
@@ -293,7 +277,7 @@ impl Compiler<'_> {
         let name = normalize_ident(&table.alias.name);
         let names: Vec<String> = table.alias.columns.iter().map(|column| normalize_ident(&column.name)).collect();
         let recurs = may_recur && table.query.to_string().to_lowercase().matches(&name).count() > 0;
-        let SetExpr::SetOperation { left, right, set_quantifier, .. } = &*table.query.body else {
+        let SetExpr::SetOperation { left, op: SetOperator::Union, right, set_quantifier } = &*table.query.body else {
             self.ctes.push((name, names, CommonTableExpr::Query(Rc::new((*table.query).clone()))));
             return Ok(());
         };
@@ -325,7 +309,7 @@ impl Compiler<'_> {
             SetExpr::Query(query) => self.compile_query(query, outer),
             SetExpr::Select(_) => self.compile_query(&wrap_in_query(body.clone()), outer),
             SetExpr::Values(values) => self.compile_values(values, outer),
-            SetExpr::SetOperation { left, op, set_quantifier, right } => {
+            SetExpr::SetOperation { left, op: SetOperator::Union, set_quantifier, right } => {
                 let (left, right) = self.compile_nested(1, |this| {
                     Ok((this.compile_set_expr(left, outer)?, this.compile_set_expr(right, outer)?))
                 })?;
@@ -337,19 +321,12 @@ impl Compiler<'_> {
                     ..a.clone()
                 };
                 let columns: Vec<ScopeColumn> = left.columns.iter().zip(&right.columns).map(ty).collect();
-                let (op, is_all) = (*op, matches!(set_quantifier, SetQuantifier::All));
+                let is_all = matches!(set_quantifier, SetQuantifier::All);
                 let (left, right, width) = (left.rows_fn, right.rows_fn, columns.len());
                 let run = move |env: &EvalContext<'_>| {
                     let (a, b) = (left(env)?, right(env)?);
                     env.data.budget.charge_rows(a.len() + b.len(), width)?;
-                    let mut rows: Vec<Row> = match op {
-                        SetOperator::Union => a.iter().chain(b.iter()).cloned().collect(),
-                        SetOperator::Intersect | SetOperator::Except | SetOperator::Minus => {
-                            let (others, is_intersect): (BTreeSet<_>, _) =
-                                (b.iter().map(RowSetKey).collect(), op == SetOperator::Intersect);
-                            a.iter().filter(|row| others.contains(&RowSetKey(row)) == is_intersect).cloned().collect()
-                        }
-                    };
+                    let mut rows: Vec<Row> = a.iter().chain(b.iter()).cloned().collect();
                     if !is_all {
                         let mut is_first = first_occurrence_flags(rows.iter()).into_iter();
                         rows.retain(|_| is_first.next().unwrap_or(true));

@@ -10,31 +10,14 @@ use std::cmp::Ordering;
 const QUOTIENT_SCALE: u32 = 16;
 
 /// Returns the result type of an arithmetic operator.
-pub(super) fn arithmetic_result_type(operator: &str, a: PgType, b: PgType) -> PgType {
-    let is_time = |ty: PgType| matches!(ty, PgType::TIMESTAMP | PgType::TIMESTAMPTZ | PgType::DATE);
+pub(super) fn arithmetic_result_type(a: PgType, b: PgType) -> PgType {
     match (a, b) {
-        (a, b) if is_time(a) && is_time(b) => {
-            if a == PgType::DATE && b == PgType::DATE {
-                PgType::INT4
-            } else {
-                PgType::INTERVAL
-            }
-        }
-        (a, _) if is_time(a) => {
-            if operator == "-" || operator == "+" {
-                a
-            } else {
-                PgType::FLOAT8
-            }
-        }
-        (_, b) if is_time(b) => b,
         (PgType::UNKNOWN, other) | (other, PgType::UNKNOWN) => other,
         (a, b) if a == PgType::FLOAT8 || b == PgType::FLOAT8 || a == PgType::FLOAT4 || b == PgType::FLOAT4 => {
             PgType::FLOAT8
         }
         (a, b) if a == PgType::NUMERIC || b == PgType::NUMERIC => PgType::NUMERIC,
         (a, b) if a == PgType::INT8 || b == PgType::INT8 => PgType::INT8,
-        (PgType::INTERVAL, _) | (_, PgType::INTERVAL) => PgType::INTERVAL,
         _ => PgType::INT4,
     }
 }
@@ -64,19 +47,6 @@ pub(super) fn eval_arithmetic(operator: &str, a: &Datum, b: &Datum, ty: PgType) 
     }
     match (a, b) {
         (Datum::Null, _) | (_, Datum::Null) => return Ok(Datum::Null),
-        (Datum::Timestamp(a), Datum::Timestamp(b)) => {
-            return a.checked_sub(*b).map_or_else(out_of_range_error, |by| Ok(Datum::Time(by)));
-        }
-        (Datum::Timestamp(at), Datum::Time(by)) => {
-            let moved = if operator == "-" { at.checked_sub(*by) } else { at.checked_add(*by) };
-            return moved.map_or_else(out_of_range_error, |at| Ok(Datum::Timestamp(at)));
-        }
-        (Datum::Date(days), by) if ty == PgType::DATE => {
-            let by = by.as_int().and_then(|by| i32::try_from(by).ok()).unwrap_or(0);
-            let moved = if operator == "-" { days.checked_sub(by) } else { days.checked_add(by) };
-            return moved.map_or_else(out_of_range_error, |days| Ok(Datum::Date(days)));
-        }
-        (Datum::Date(a), Datum::Date(b)) => return Ok(Datum::Int(i64::from(*a) - i64::from(*b))),
         (Datum::Int(a), Datum::Int(b)) => {
             let number = match operator {
                 "+" => a.checked_add(*b),

@@ -3,7 +3,7 @@
 use super::functions::GROUPING_ERROR_SQLSTATE;
 use super::row_sources::first_occurrence_flags;
 use super::{CompiledExpr, EvalContext, PlanNode, Result, Row, RowsFn, ScopeColumn, query_error, unsupported_error};
-use crate::catalog::{Catalog, RelationScan};
+use crate::catalog::Catalog;
 use crate::datum::{Datum, cmp_nulls_last};
 use crate::types::PgType;
 use sqlparser::ast::{
@@ -50,7 +50,6 @@ pub(super) enum CommonTableExpr {
 
 pub(crate) struct Compiler<'c> {
     pub(crate) catalog: &'c Catalog,
-    pub(crate) scans: Vec<RelationScan>,
     pub(super) ctes: Vec<(String, Vec<String>, CommonTableExpr)>,
     pub(super) recursive_cte_count: usize,
     /// The types of the query's parameters. Used only while the compiler is inferring them.
@@ -85,7 +84,6 @@ impl<'c> Compiler<'c> {
     pub(crate) fn new(catalog: &'c Catalog) -> Compiler<'c> {
         Compiler {
             catalog,
-            scans: Vec::new(),
             ctes: Vec::new(),
             recursive_cte_count: 0,
             parameter_types: Vec::new(),
@@ -108,6 +106,9 @@ impl<'c> Compiler<'c> {
     }
 
     fn compile_ordered_query(&mut self, query: &Query, outer: Option<&Scope<'_>>) -> Result<PlanNode> {
+        if query.fetch.is_some() || !query.locks.is_empty() || query.for_clause.is_some() {
+            return unsupported_error("FETCH FIRST and FOR UPDATE are not supported on the system catalogs");
+        }
         let by: &[OrderByExpr] = match query.order_by.as_ref().map(|order| &order.kind) {
             Some(OrderByKind::Expressions(by)) => by,
             Some(OrderByKind::All(_)) => return unsupported_error("ORDER BY ALL is not supported; list the columns"),
@@ -118,7 +119,6 @@ impl<'c> Compiler<'c> {
             .map(|one| (matches!(one.options.sort, Some(OrderBySort::Desc)), one.options.nulls_first))
             .collect();
         let (limit, offset) = self.compile_limit_and_offset(query, outer)?;
-        let first_scan = self.scans.len();
         let selected = match &*query.body {
             SetExpr::Select(select) => self.compile_select(select, by, outer)?,
             body => {
@@ -137,14 +137,6 @@ impl<'c> Compiler<'c> {
                 CompiledSelect { columns, rows_fn: Rc::new(run) }
             }
         };
-        // Push the limit down to the scan if nothing changes the number or order of rows.
-        let is_plain = by.is_empty() && matches!(&*query.body, SetExpr::Select(select) if is_row_preserving(select));
-        if let (Some(limit), true, 1) = (limit.as_ref(), is_plain, self.scans.len() - first_scan)
-            && let Some(count) = limit.constant.as_ref().and_then(Datum::as_int)
-            && offset.is_none()
-        {
-            self.scans[first_scan].limit = usize::try_from(count).ok();
-        }
         let run = move |env: &EvalContext<'_>| {
             let mut rows = (selected.rows_fn)(env)?;
             if !directions.is_empty() {
@@ -174,7 +166,7 @@ impl<'c> Compiler<'c> {
                 Ok((code(limit.as_ref())?, code(offset.as_ref().map(|offset| &offset.value))?))
             }
             Some(LimitClause::OffsetCommaLimit { .. }) => unsupported_error("write LIMIT .. OFFSET .."),
-            None => Ok((code(query.fetch.as_ref().and_then(|fetch| fetch.quantity.as_ref()))?, None)),
+            None => Ok((None, None)),
         }
     }
 
@@ -213,6 +205,7 @@ impl<'c> Compiler<'c> {
         by: &[OrderByExpr],
         outer: Option<&Scope<'_>>,
     ) -> Result<CompiledSelect> {
+        reject_unsupported_clauses(select)?;
         let mut tests = Vec::new();
         select.selection.iter().for_each(|test| collect_conjuncts(test, &mut tests));
         let from = self.compile_from(&select.from, &mut tests, outer)?;
@@ -224,7 +217,6 @@ impl<'c> Compiler<'c> {
         };
         let items = expand_select_list(&select.projection, &from.columns)?;
         let windows = std::mem::take(&mut self.windows);
-        let scans = self.scans.len();
         let mut scope = Scope::new(&from.columns, outer);
         scope.is_grouped = !group_by.is_empty() || select.having.is_some();
         let mut codes =
@@ -232,7 +224,6 @@ impl<'c> Compiler<'c> {
         if codes.as_ref().is_err_and(|error| error.code == GROUPING_ERROR_SQLSTATE) {
             // An aggregate without `GROUP BY` makes all rows one group.
             scope.is_grouped = true;
-            self.scans.truncate(scans);
             self.windows.clear();
             codes = items.iter().map(|(_, expr)| self.compile_expr(expr, &scope)).collect();
         }
@@ -272,17 +263,17 @@ impl<'c> Compiler<'c> {
     }
 }
 
-/// Returns whether a `SELECT` yields exactly one row for each source row.
-fn is_row_preserving(select: &Select) -> bool {
-    let has_calls = select.projection.iter().any(|item| match item {
-        SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => {
-            !matches!(expr, Expr::Identifier(_) | Expr::CompoundIdentifier(_) | Expr::Value(_))
-        }
-        _ => false,
-    });
-    let is_one = matches!(&select.from[..], [from] if from.joins.is_empty());
-    let is_free = select.selection.is_none() && select.distinct.is_none() && select.having.is_none();
-    is_one && is_free && !has_calls && matches!(&select.group_by, GroupByExpr::Expressions(by, _) if by.is_empty())
+fn reject_unsupported_clauses(select: &Select) -> Result<()> {
+    let has_modifiers = matches!(&select.group_by, GroupByExpr::Expressions(_, modifiers) if !modifiers.is_empty());
+    if select.into.is_some()
+        || select.top.is_some()
+        || select.qualify.is_some()
+        || !select.named_window.is_empty()
+        || has_modifiers
+    {
+        return unsupported_error("INTO, TOP, QUALIFY, WINDOW and ROLLUP are not supported on the system catalogs");
+    }
+    Ok(())
 }
 
 /// Splits a condition into its `AND` terms.
@@ -485,42 +476,4 @@ impl SelectSteps {
         }
         Ok(all)
     }
-}
-
-/// Extracts a comparison of a column with a constant, which can be pushed down to the scan.
-pub(super) fn extract_pushdown_condition(
-    test: &Expr,
-    columns: &[ScopeColumn],
-    mut constant: impl FnMut(&Expr) -> Option<Datum>,
-) -> Option<(usize, &'static str, Datum)> {
-    let Expr::BinaryOp { left, op, right } = test else { return None };
-    let (name, turned) = match op {
-        BinaryOperator::Eq => ("=", "="),
-        BinaryOperator::Lt => ("<", ">"),
-        BinaryOperator::LtEq => ("<=", ">="),
-        BinaryOperator::Gt => (">", "<"),
-        BinaryOperator::GtEq => (">=", "<="),
-        _ => return None,
-    };
-    let column = |expr: &Expr| match expr {
-        Expr::Identifier(ident) => columns.iter().position(|column| column.name == normalize_ident(ident)),
-        Expr::CompoundIdentifier(path) => {
-            let [.., table, name] = &path[..] else { return None };
-            columns
-                .iter()
-                .position(|column| column.name == normalize_ident(name) && column.table == normalize_ident(table))
-        }
-        _ => None,
-    };
-    let (at, operator, value) = match (column(left), column(right)) {
-        (Some(at), None) => (at, name, constant(right)?),
-        (None, Some(at)) => (at, turned, constant(left)?),
-        _ => return None,
-    };
-    // Push down only integer comparisons and text equality, because the engine that runs the scan may order other
-    // values differently than Postgres.
-    let ty = columns[at].ty;
-    let can_push_down = matches!(ty, PgType::INT4 | PgType::INT8) || ty == PgType::TEXT && operator == "=";
-    let value = if can_push_down { value.cast(ty)? } else { return None };
-    (!value.is_null()).then_some((at, operator, value))
 }
