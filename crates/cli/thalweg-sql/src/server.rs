@@ -10,8 +10,8 @@ use cli_common::sql::ServerArgs;
 use http_server::{Listener, ListenerOptions, RunningService};
 use network::TlsServer;
 use schema_registry::AuthConfig;
-use sql_server::{Authorizer, Engine, User, postgres_limits};
-use std::path::Path;
+use sql_server::{Authorizer, Engine, QueryOptions, User, postgres_limits};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use supervisor::{AnonymousAccess, ClusterAccess, NodeApi, NodeConnection, ServicePort, SupervisedProcess};
 use telemetry::LogLevels;
@@ -28,7 +28,7 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
     let state_dir = child.launch_config.settings.get("thalweg.sql.state.dir");
     let state_dir = state_dir.ok_or_else(|| Failure::msg("the node did not provide a state directory"))?;
     let authorizer = access.acts_for_users.then(|| Arc::clone(&node) as Arc<dyn Authorizer>);
-    let engine = Engine::start(access.cluster()?, Path::new(state_dir), authorizer)?;
+    let engine = Engine::start(access.cluster()?, Path::new(state_dir), authorizer, &query_options(&child)?)?;
     let mut services = Vec::new();
     if let Some(listener) = child.take_listener(ServicePort::Sql, child.limits())? {
         services.push(start_http(&engine, listener, child.auth_config()?)?);
@@ -43,6 +43,20 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
     })
 }
 
+fn query_options(child: &SupervisedProcess) -> Result<QueryOptions, Failure> {
+    let settings = &child.launch_config.settings;
+    let bytes = |name: &str| {
+        let value = settings.get(name).and_then(|value| value.trim().parse::<u64>().ok());
+        value.ok_or_else(|| Failure::msg(format!("the node did not provide {name}")))
+    };
+    Ok(QueryOptions {
+        process_memory_bytes: child.launch_config.memory_bytes_max,
+        statement_memory_bytes: usize::try_from(bytes("thalweg.sql.statement.memory.max.bytes")?).unwrap_or(usize::MAX),
+        max_spill_bytes: bytes("thalweg.sql.spill.max.bytes")?,
+        export_config_file: settings.get("thalweg.sql.export.config.file").map(PathBuf::from),
+    })
+}
+
 /// Runs the SQL server against any Kafka cluster. The Kafka protocol cannot check one user's ACLs over another user's
 /// connection. The server therefore does not authenticate its clients, and every client acts as the server's own Kafka
 /// user.
@@ -53,7 +67,7 @@ pub(crate) fn run_standalone(args: &ServerArgs) -> Result<(), Failure> {
     let access = ClusterAccess { anonymous: AnonymousAccess::Trusted, logins: None, ..access };
     let options = args.http.listener_options(&access)?;
     let listener = Listener::open(&args.listen, &options)?;
-    let engine = Engine::start(access.cluster()?, &args.state_dir, None)?;
+    let engine = Engine::start(access.cluster()?, &args.state_dir, None, &QueryOptions::default())?;
     let mut services = vec![start_http(&engine, listener, access.auth_config()?)?];
     if let Some(address) = &args.postgres {
         let (tls, limits) = (options.tls.clone(), postgres_limits(&options.limits));

@@ -8,7 +8,7 @@ use client::{
     ProducerOptions, ProducerRecord, Start,
 };
 use schema_registry::ClusterConnectionConfig;
-use sql_server::Engine;
+use sql_server::{Engine, QueryOptions};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal};
 use std::ops::ControlFlow;
@@ -74,7 +74,8 @@ pub(crate) async fn run(args: &SurgeDemoArgs) -> Result<(), Failure> {
 /// Prints the SQL statements that compute the prices, and starts running them.
 async fn run_queries(bootstrap: &str, dir: &Path, client: &Client) -> Result<Engine, Failure> {
     print_line(surge::TOPOLOGY_SQL)?;
-    let engine = Engine::start(ClusterConnectionConfig { bootstrap: bootstrap.to_owned(), security: None }, dir, None)?;
+    let cluster = ClusterConnectionConfig { bootstrap: bootstrap.to_owned(), security: None };
+    let engine = Engine::start(cluster, dir, None, &QueryOptions::default())?;
     let session = engine.session_factory().session(client.clone());
     for (_, statement) in sql_planner::split_statements(surge::TOPOLOGY_SQL) {
         session.submit_command(statement).await?;

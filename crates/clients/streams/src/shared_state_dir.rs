@@ -35,6 +35,12 @@ impl SharedStateDir {
         Ok(SharedStateDir { state_dir, files })
     }
 
+    /// Returns the directory that this process has locked for its own use.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        self.state_dir.path()
+    }
+
     /// Deletes the state of an application that is no longer running.
     ///
     /// # Errors

@@ -1,14 +1,17 @@
 //! Serves Postgres clients such as `psql`, language drivers, and the tools built on those drivers.
 //!
-//! Access is read-only. If the cluster has users, a client authenticates as one of them and sees only what that user
-//! may read. If the cluster has no users, the port should be reachable only from the local machine.
+//! If the cluster has users, a client authenticates as one of them, and each statement is authorized as that user. If
+//! the cluster has no users, the port should be reachable only from the local machine.
 //!
-//! Most queries run in Thalweg's SQL engine. Two kinds of queries run in a separate evaluator for the Postgres dialect:
-//! queries on the system catalogs, and queries that Thalweg's SQL does not support.
+//! Statements go to the client's [`Session`], as they do over HTTP. The exceptions are the statements that manage a
+//! Postgres session, and queries on the system catalogs.
 
+mod datums;
 mod login;
+mod output;
 mod query_execution;
 mod session_statements;
+mod system_catalogs;
 
 use crate::error::Error;
 use crate::permissions::User;
@@ -17,25 +20,21 @@ use auth::CredentialStore;
 use http_server::{BusyGuard, ConnectionStream, LimitError, Listener, ListenerLimits};
 use login::HandshakeOutcome;
 use network::TlsServer;
-use pgwire::{CancelKey, Catalog, Column, Connection, Datum, FrontendRequest, PgType};
-use query_execution::{CatalogVersion, ResultSet};
-use session_statements::StatementWords;
-use sql_planner::StatementOutcome;
+use output::Wire;
+use pgwire::{CancelKey, Catalog, FrontendRequest, Settings};
+use session_statements::{SavedSettings, Transaction};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use system_catalogs::CatalogVersion;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf};
 use tokio::sync::Notify;
 
 /// Maximum number of concurrent sessions. Matches the default of PostgreSQL's `max_connections`.
 const SESSIONS_MAX: usize = 100;
 
-/// Maximum total size of the buffered results when a client sends several statements in one Query message. If the limit
-/// is exceeded, the client gets an error and the remaining statements are not run.
-const MAX_SCRIPT_OUTPUT_BYTES: usize = 64 << 20;
 /// Maximum number of bytes of pipelined client messages that are buffered while a statement runs.
 const MAX_PIPELINED_BYTES: usize = 1 << 20;
 
@@ -115,9 +114,17 @@ impl PostgresServer {
                     OpenSession { user: connection.user().map(str::to_owned), cancel: Rc::downgrade(&cancelled) };
                 self.sessions.borrow_mut().insert(key, open);
                 let user = User { principal: format!("User:{}", connection.user().unwrap_or("ANONYMOUS")), host };
-                let client =
-                    PostgresClient { session: self.session.clone().for_user(user), catalog: None, timeout: None };
-                client.serve(stream, *connection, &cancelled).await
+                let (reader, socket) = tokio::io::split(stream);
+                let client = PostgresClient {
+                    session: self.session.clone().for_user(user),
+                    wire: Wire { connection: *connection, socket },
+                    catalog: None,
+                    settings: Settings::default(),
+                    startup_settings: SavedSettings::default(),
+                    startup_catalog: self.session.catalog.clone(),
+                    transaction: None,
+                };
+                client.serve(reader, &cancelled).await
             }
             HandshakeOutcome::Cancel(key) => {
                 if let Some(cancelled) = self.sessions.borrow().get(&key).and_then(|session| session.cancel.upgrade()) {
@@ -133,22 +140,19 @@ impl PostgresServer {
 /// A connected Postgres client.
 struct PostgresClient {
     session: Session,
+    wire: Wire,
     /// The cached Postgres catalog, with the version of the stream and table declarations from which it was built.
-    catalog: Option<(CatalogVersion, Rc<Catalog>)>,
-    /// The session's `statement_timeout` setting.
-    timeout: Option<Duration>,
-}
-
-/// The result of a statement.
-enum StatementResult {
-    Rows(ResultSet),
-    /// No rows, only the command tag.
-    CommandComplete(&'static str),
-    CopyOut(ResultSet, pgwire::CopyFormat),
+    catalog: Option<(CatalogVersion, Arc<Catalog>)>,
+    settings: Settings,
+    /// The settings that `RESET ALL` restores.
+    startup_settings: SavedSettings,
+    /// Holds the properties and variables that `DISCARD ALL` restores.
+    startup_catalog: sql_planner::Catalog,
+    transaction: Option<Transaction>,
 }
 
 /// Buffers the client's next messages while a statement runs, and returns when the client disconnects.
-async fn read_until_closed(stream: &mut ConnectionStream, pipelined: &mut Vec<u8>) -> io::Result<()> {
+async fn read_until_closed(stream: &mut ReadHalf<ConnectionStream>, pipelined: &mut Vec<u8>) -> io::Result<()> {
     while pipelined.len() < MAX_PIPELINED_BYTES {
         if stream.read_buf(pipelined).await? == 0 {
             return Ok(());
@@ -158,36 +162,38 @@ async fn read_until_closed(stream: &mut ConnectionStream, pipelined: &mut Vec<u8
 }
 
 impl PostgresClient {
-    async fn serve(
-        mut self,
-        mut stream: ConnectionStream,
-        mut connection: Connection,
-        cancelled: &Notify,
-    ) -> io::Result<()> {
+    async fn serve(mut self, mut reader: ReadHalf<ConnectionStream>, cancelled: &Notify) -> io::Result<()> {
+        if let Err(error) = self.apply_startup_parameters() {
+            self.wire.connection.output_buffer().clear();
+            self.report_error(&error, "");
+            return self.wire.flush().await;
+        }
         let (mut bytes, mut pipelined) = (vec![0; 16 * 1024], Vec::new());
         loop {
-            while let Some(demand) = connection.next_request().map_err(io::Error::other)? {
+            while let Some(demand) = self.wire.connection.next_request().map_err(io::Error::other)? {
                 let is_script = matches!(demand, FrontendRequest::SimpleQuery(_));
+                // Dropping the request's future stops its query.
                 let is_cancelled = tokio::select! {
                     biased;
-                    () = self.handle_request(demand, &mut connection) => false,
+                    () = self.handle_request(demand) => false,
                     () = cancelled.notified() => true,
-                    closed = read_until_closed(&mut stream, &mut pipelined) => return closed,
+                    closed = read_until_closed(&mut reader, &mut pipelined) => return closed,
                 };
                 if is_cancelled {
-                    connection.send_error("57014", "canceling statement due to user request", None);
-                    if is_script {
-                        connection.send_ready_for_query();
-                    }
+                    self.wire.connection.send_error("57014", "canceling statement due to user request", None);
                 }
-                stream.write_all(&std::mem::take(connection.output_buffer())).await?;
+                if is_script {
+                    self.wire.connection.send_ready_for_query();
+                }
+                self.wire.flush().await?;
             }
-            stream.write_all(&std::mem::take(connection.output_buffer())).await?;
+            self.wire.flush().await?;
+            let connection = &mut self.wire.connection;
             if !pipelined.is_empty() && !connection.is_terminated() {
                 connection.receive(&std::mem::take(&mut pipelined));
                 continue;
             }
-            let length = if connection.is_terminated() { 0 } else { stream.read(&mut bytes).await? };
+            let length = if connection.is_terminated() { 0 } else { reader.read(&mut bytes).await? };
             if length == 0 {
                 return Ok(());
             }
@@ -195,219 +201,71 @@ impl PostgresClient {
         }
     }
 
-    async fn handle_request(&mut self, demand: FrontendRequest, connection: &mut Connection) {
+    async fn handle_request(&mut self, demand: FrontendRequest) {
         match demand {
             FrontendRequest::SimpleQuery(text) => {
                 let statements = sql_planner::split_statements(&text);
                 if statements.is_empty() {
-                    connection.send_empty_query();
+                    self.wire.connection.send_empty_query();
                 }
                 for (_, statement) in statements {
-                    if connection.output_buffer().len() > MAX_SCRIPT_OUTPUT_BYTES {
-                        let message = "the results of one query message exceed 64 MiB; send its statements separately";
-                        connection.send_error("54000", message, None);
+                    if !self.run_and_respond(statement, true).await || self.wire.flush_if_full().await.is_err() {
                         break;
                     }
-                    if !self.run_and_respond(statement, true, connection).await {
-                        break;
-                    }
+                    // Let the other sessions run between the statements of a long script.
+                    tokio::task::yield_now().await;
                 }
-                connection.send_ready_for_query();
             }
             FrontendRequest::Execute(text) => {
                 if sql_planner::split_statements(&text).is_empty() {
-                    connection.send_empty_query();
+                    self.wire.connection.send_empty_query();
                 } else {
-                    self.run_and_respond(&text, false, connection).await;
+                    self.run_and_respond(&text, false).await;
                 }
             }
-            FrontendRequest::DescribeParameters(text, kinds) => {
-                let kinds = self.infer_parameter_types(&text, &kinds).await;
-                let text = connection.describe_parameters(&kinds);
-                Box::pin(self.handle_request(FrontendRequest::Describe(text), connection)).await;
+            FrontendRequest::DescribeParameters(text, declared) => {
+                let types = self.parameter_types(&text, &declared).await;
+                let text = self.wire.connection.describe_parameters(&types);
+                self.describe_and_respond(&text).await;
             }
-            FrontendRequest::Describe(text) => match self.describe(&text, connection).await {
-                Ok(Some(columns)) => connection.send_row_description(&columns),
-                Ok(None) => connection.send_no_data(),
-                Err(error) => report_error(connection, &error, &text),
-            },
+            FrontendRequest::Describe(text) => self.describe_and_respond(&text).await,
+        }
+    }
+
+    async fn describe_and_respond(&mut self, text: &str) {
+        match self.describe(text).await {
+            Ok(Some(columns)) => self.wire.connection.send_row_description(&columns),
+            Ok(None) => self.wire.connection.send_no_data(),
+            Err(error) => self.report_error(&error, text),
         }
     }
 
     /// Runs a statement and sends its result. Returns false if it failed.
-    async fn run_and_respond(&mut self, text: &str, mut with_columns: bool, connection: &mut Connection) -> bool {
-        if with_columns && StatementWords::new(text).parse_sleep().is_some() {
-            // For `pg_sleep`, send the row description before starting to sleep. If the client then cancels the
-            // statement, it will already have received the description.
-            connection.send_row_description(&[Column { name: "pg_sleep".to_owned(), ty: PgType::VOID }]);
-            with_columns = false;
+    async fn run_and_respond(&mut self, text: &str, with_columns: bool) -> bool {
+        // The future is large, and most of the time a connection is idle.
+        let result = Box::pin(self.run(text, with_columns)).await;
+        match &result {
+            Ok(tag) => self.wire.connection.send_command_complete(tag),
+            Err(error) => self.report_error(error, text),
         }
-        let timeout = self.timeout;
-        let work = self.run(text, connection);
-        let result = match timeout {
-            Some(timeout) => tokio::time::timeout(timeout, work).await.unwrap_or_else(|_| {
-                Err(StatementError::Postgres("57014", "canceling statement due to statement timeout".to_owned()))
-            }),
-            None => work.await,
-        };
-        match result {
-            Ok(StatementResult::Rows(ResultSet { columns, rows, tag })) => {
-                if with_columns {
-                    connection.send_row_description(&columns);
-                }
-                for row in &rows {
-                    connection.buffer_row(row, &columns);
-                }
-                connection.send_command_complete(&format!("{tag} {}", rows.len()));
-            }
-            Ok(StatementResult::CommandComplete(tag)) => connection.send_command_complete(tag),
-            Ok(StatementResult::CopyOut(ResultSet { columns, rows, .. }, format)) => {
-                connection.send_copy_out(&columns, &rows, format)
-            }
-            Err(error) => {
-                report_error(connection, &error, text);
-                return false;
-            }
-        }
-        true
+        result.is_ok()
     }
 
-    async fn run(&mut self, text: &str, connection: &mut Connection) -> Result<StatementResult, StatementError> {
-        let words = StatementWords::new(text);
-        if let Some(tag) = words.session_command_tag() {
-            match tag {
-                "BEGIN" | "START TRANSACTION" => connection.set_transaction(true),
-                "COMMIT" | "ROLLBACK" => {
-                    let has_to_clause = text.to_uppercase().contains(" TO ");
-                    connection.set_transaction(has_to_clause);
-                    if !has_to_clause {
-                        connection.close_cursors(None);
-                    }
-                }
-                "SET" => {
-                    if let Some(value) = words.parse_set_timeout() {
-                        let invalid =
-                            || StatementError::Postgres("22023", format!("invalid statement_timeout: {value}"));
-                        let timeout = session_statements::parse_timeout(&value).ok_or_else(invalid)?;
-                        self.timeout = (!timeout.is_zero()).then_some(timeout);
-                    }
-                }
-                _ => {}
+    fn report_error(&mut self, error: &Error, text: &str) {
+        let connection = &mut self.wire.connection;
+        match error {
+            Error::Query { sqlstate, message } => connection.send_error(sqlstate, message, None),
+            Error::InvalidStatement(invalid) => {
+                let position = text.get(..invalid.pos).map(|before| before.chars().count() + 1);
+                let code = match invalid.missing_source_name {
+                    Some(_) => "42P01",
+                    None if invalid.is_unsupported => "0A000",
+                    None => "42601",
+                };
+                connection.send_error(code, &invalid.message, position);
             }
-            return Ok(StatementResult::CommandComplete(tag));
+            Error::Forbidden(reason) => connection.send_error("42501", &format!("permission denied: {reason}"), None),
+            other => connection.send_error("58000", &other.to_string(), None),
         }
-        if let Some((name, query)) = words.parse_declare() {
-            let ResultSet { columns, rows, .. } = self.run_query(query).await?;
-            connection.declare_cursor(&name, columns, rows)?;
-            return Ok(StatementResult::CommandComplete("DECLARE CURSOR"));
-        }
-        if let Some((name, count)) = words.parse_fetch() {
-            let Some(columns) = connection.cursor_columns(&name) else { return cursor_not_found(&name) };
-            let rows = connection.fetch_from_cursor(&name, count);
-            return Ok(StatementResult::Rows(ResultSet { columns, rows, tag: "FETCH" }));
-        }
-        if let Some(name) = words.parse_close() {
-            connection.close_cursors(name.as_deref());
-            return Ok(StatementResult::CommandComplete(if name.is_some() {
-                "CLOSE CURSOR"
-            } else {
-                "CLOSE CURSOR ALL"
-            }));
-        }
-        if let Some((query, format)) = words.parse_copy() {
-            return Ok(StatementResult::CopyOut(self.run_query(query).await?, format));
-        }
-        if let Some(time) = words.parse_sleep() {
-            tokio::time::sleep(time).await;
-        }
-        if let Some((name, value)) = words.parse_show() {
-            let columns = vec![Column { name, ty: PgType::TEXT }];
-            return Ok(StatementResult::Rows(ResultSet { columns, rows: vec![vec![Datum::text(value)]], tag: "SHOW" }));
-        }
-        if words.is_query() {
-            return self.run_query(text).await.map(StatementResult::Rows);
-        }
-        let read_only = || Error::other("the Postgres port is read-only; run this statement with `thalweg sql`").into();
-        if sql_planner::is_change(&self.session.catalog.substitute_variables(text).map_err(Error::from)?) {
-            return Err(read_only());
-        }
-        match self.session.execute(text).await? {
-            StatementOutcome::Table { columns, rows, .. } => {
-                let columns =
-                    columns.iter().map(|name| Column { name: name.to_lowercase(), ty: PgType::TEXT }).collect();
-                let rows = rows.iter().map(|row| row.iter().map(|cell| Datum::text(cell.as_str())).collect()).collect();
-                Ok(StatementResult::Rows(ResultSet { columns, rows, tag: "SELECT" }))
-            }
-            StatementOutcome::Done(_) => Ok(StatementResult::CommandComplete("SET")),
-            _ => Err(read_only()),
-        }
-    }
-
-    /// Returns a statement's result columns, or `None` if it returns no rows.
-    async fn describe(&mut self, text: &str, connection: &Connection) -> Result<Option<Vec<Column>>, StatementError> {
-        let words = StatementWords::new(text);
-        let returns_no_rows = words.session_command_tag().is_some()
-            || words.parse_declare().is_some()
-            || words.parse_close().is_some()
-            || words.parse_copy().is_some()
-            || sql_planner::split_statements(text).is_empty();
-        if returns_no_rows {
-            return Ok(None);
-        }
-        if let Some((name, _)) = words.parse_fetch() {
-            return connection
-                .cursor_columns(&name)
-                .map_or_else(|| cursor_not_found(&name), |columns| Ok(Some(columns)));
-        }
-        if let Some((name, _)) = words.parse_show() {
-            return Ok(Some(vec![Column { name, ty: PgType::TEXT }]));
-        }
-        if words.is_query() {
-            return self.result_columns(text).await.map(Some);
-        }
-        // Execute on a clone of the session, so that describing a statement has no side effects.
-        match self.session.clone().execute(text).await? {
-            StatementOutcome::Table { columns, .. } => {
-                Ok(Some(columns.iter().map(|name| Column { name: name.to_lowercase(), ty: PgType::TEXT }).collect()))
-            }
-            _ => Ok(None),
-        }
-    }
-}
-
-/// The error of a failed statement.
-enum StatementError {
-    /// An error with a Postgres SQLSTATE code.
-    Postgres(&'static str, String),
-    Engine(Error),
-}
-
-impl From<Error> for StatementError {
-    fn from(error: Error) -> StatementError {
-        StatementError::Engine(error)
-    }
-}
-
-impl From<pgwire::PgError> for StatementError {
-    fn from(error: pgwire::PgError) -> StatementError {
-        StatementError::Postgres(error.code, error.message)
-    }
-}
-
-fn cursor_not_found<T>(name: &str) -> Result<T, StatementError> {
-    Err(StatementError::Postgres("34000", format!("cursor \"{name}\" does not exist")))
-}
-
-fn report_error(connection: &mut Connection, err: &StatementError, text: &str) {
-    match err {
-        StatementError::Postgres(code, message) => connection.send_error(code, message, None),
-        StatementError::Engine(Error::InvalidStatement(err)) => {
-            let position = text.get(..err.pos).map(|before| before.chars().count() + 1);
-            connection.send_error(if err.is_unsupported { "0A000" } else { "42601" }, &err.message, position);
-        }
-        StatementError::Engine(Error::Forbidden(reason)) => {
-            connection.send_error("42501", &format!("permission denied: {reason}"), None)
-        }
-        StatementError::Engine(error) => connection.send_error("58000", &error.to_string(), None),
     }
 }

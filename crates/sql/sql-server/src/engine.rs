@@ -1,5 +1,6 @@
 //! The SQL engine of a node: runs the cluster's persistent queries and materializes tables for key lookups.
 
+use crate::bounded::{BoundedResources, QueryOptions};
 use crate::error::Error;
 use crate::materialized::MaterializedTables;
 use crate::permissions::Authorizer;
@@ -54,13 +55,15 @@ impl Engine {
     ///
     /// # Errors
     ///
-    /// Fails if the state directory cannot be used or a thread cannot be spawned.
+    /// Fails if the state directory or the export store cannot be used, or a thread cannot be spawned.
     pub fn start(
         cluster: ClusterConnectionConfig,
         dir: &Path,
         authorizer: Option<Arc<dyn Authorizer>>,
+        query_options: &QueryOptions,
     ) -> Result<Engine, Error> {
         let state_dir = SharedStateDir::open(dir)?;
+        let bounded = Arc::new(BoundedResources::for_server(query_options, state_dir.path().join("spill"))?);
         let count = std::thread::available_parallelism().map_or(1, usize::from);
         let threads = QueryThreadPool::start(count, &cluster).map_err(Error::other)?;
         let mut options = StreamsOptions::with_bootstrap(&cluster.bootstrap);
@@ -75,6 +78,7 @@ impl Engine {
             materialized_tables: MaterializedTables::new(state_dir, threads.spawner(), threads.stop_signal())?,
             registry: Arc::new(BuiltInRegistry::new(cluster.clone())),
             authorizer,
+            bounded,
             cluster,
             stored_state: watch::Sender::new(None),
             states: Mutex::default(),

@@ -1,5 +1,7 @@
 //! User-facing errors of statements and queries.
 
+use sql_batch::BatchError;
+use sql_batch::arrow::error::ArrowError;
 use sql_planner::SqlError;
 
 /// An error of a statement or a query.
@@ -8,6 +10,14 @@ pub enum Error {
     /// The statement is invalid at some position in its text.
     #[error(transparent)]
     InvalidStatement(#[from] SqlError),
+    /// A statement failed with one of PostgreSQL's error codes.
+    #[error("{message}")]
+    Query {
+        /// The SQLSTATE code.
+        sqlstate: &'static str,
+        /// The error message.
+        message: String,
+    },
     /// The cluster returned an error or is unreachable.
     #[error(transparent)]
     Client(#[from] client::Error),
@@ -26,6 +36,10 @@ pub enum Error {
 }
 
 impl Error {
+    pub(crate) fn query(sqlstate: &'static str, message: impl Into<String>) -> Error {
+        Error::Query { sqlstate, message: message.into() }
+    }
+
     pub(crate) fn other(sentence: impl ToString) -> Error {
         Error::Other(sentence.to_string())
     }
@@ -46,5 +60,23 @@ impl From<streams::Error> for Error {
 impl From<sql_planner::FormatError> for Error {
     fn from(error: sql_planner::FormatError) -> Error {
         Error::other(error)
+    }
+}
+
+impl From<BatchError> for Error {
+    fn from(error: BatchError) -> Error {
+        Error::query(error.sqlstate, error.message)
+    }
+}
+
+impl From<pgwire::PgError> for Error {
+    fn from(error: pgwire::PgError) -> Error {
+        Error::query(error.code, error.message)
+    }
+}
+
+impl From<ArrowError> for Error {
+    fn from(error: ArrowError) -> Error {
+        Error::query("22000", format!("failed to convert a result value: {error}"))
     }
 }

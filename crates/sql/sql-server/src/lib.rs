@@ -6,7 +6,9 @@
 //!
 //! The cluster's command topic is the only authoritative state. Rows on local disk are copies that can be deleted.
 
+mod bounded;
 mod clients;
+mod copy;
 mod engine;
 mod error;
 mod materialized;
@@ -17,7 +19,9 @@ mod query_runner;
 mod query_status;
 mod registry;
 mod rest;
+mod routing;
 mod session;
+mod settings;
 mod shared_state;
 mod statements;
 mod stored_state;
@@ -25,6 +29,7 @@ mod threads;
 mod time;
 mod topics;
 
+pub use bounded::QueryOptions;
 pub use clients::{postgres_limits, serve_postgres};
 pub use engine::{Engine, SessionFactory};
 pub use error::Error;
@@ -34,7 +39,7 @@ pub use query_feed::{QueryTimeouts, RowSink};
 pub use query_runner::{QueryRunner, QueryState, QuerySummary};
 pub use registry::{BuiltInRegistry, RemoteRegistry};
 pub use rest::serve;
-pub use session::Session;
+pub use session::{CopyOut, Query, Session, StatementResult};
 pub use shared_state::CommandResult;
 pub use statements::read_stored_queries;
 pub use stored_state::{COMMAND_TOPIC, StoredQuery};

@@ -1,4 +1,4 @@
-//! Feeds a transient query with the records of its topics.
+//! Feeds a continuous query (`EMIT CHANGES`) with the records of its topics.
 //!
 //! A query over several topics receives records in timestamp order, so a record is held back while another partition
 //! may still deliver an earlier one. This applies up to the end offsets that the topics had when the query started.
@@ -7,7 +7,7 @@
 use crate::error::Error;
 use client::{Client, Consumer, ConsumerOptions, Isolation, PartitionRecords, Start, TopicMetadata};
 use record::RecordView;
-use sql_planner::{Headers, LocalQueryRunner, ReadFilter, ResultUpdate, SourceRecord, TransientQuery, Value};
+use sql_planner::{Headers, LocalQueryRunner, ResultUpdate, SourceRecord, TransientQuery, Value};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -55,8 +55,7 @@ struct PartitionReadState {
     /// The topic's index in the query.
     topic: usize,
     partition: i32,
-    /// The offset at which reading stops: the partition's end offset when the query started, or the upper offset bound
-    /// given by the query's conditions.
+    /// The partition's end offset when the query started.
     end: i64,
     is_at_end: bool,
     buffered_count: usize,
@@ -137,28 +136,22 @@ impl<'a> TransientQueryFeed<'a> {
         let options = ConsumerOptions { isolation, ..ConsumerOptions::default() };
         let mut consumer = Consumer::new(client.clone(), options);
         let (mut partition_indexes, mut partitions) = (BTreeMap::new(), Vec::new());
-        let (topics, needs) = (query.topics(), query.read_filters());
-        let needed = needs.first().filter(|_| needs.len() == 1 && !query.is_push);
+        let topics = query.topics();
         for name in &topics {
             let Some(topic) = local.topic_index(name) else { continue };
             for partition in client.refresh_topic(name, false).await?.partitions {
                 let partition = partition.partition;
-                let (start, end) = match needed {
-                    Some(needed) => offset_range(client, name, partition, needed).await?,
-                    None => client.offset_range(name, partition, isolation).await?,
-                };
+                let (start, end) = client.offset_range(name, partition, isolation).await?;
                 let start = if starts_late && !query.is_lookup_only(name) { end } else { start };
-                if start < end || query.is_push {
-                    consumer.assign(name, partition, Start::Offset(start)).await?;
-                    partition_indexes.insert((Arc::from(name.as_str()), partition), partitions.len());
-                    partitions.push(PartitionReadState {
-                        topic,
-                        partition,
-                        end,
-                        is_at_end: start >= end,
-                        buffered_count: 0,
-                    });
-                }
+                consumer.assign(name, partition, Start::Offset(start)).await?;
+                partition_indexes.insert((Arc::from(name.as_str()), partition), partitions.len());
+                partitions.push(PartitionReadState {
+                    topic,
+                    partition,
+                    end,
+                    is_at_end: start >= end,
+                    buffered_count: 0,
+                });
             }
         }
         let (group, merges_by_timestamp) = (PartitionGroup::default(), topics.len() > 1);
@@ -176,21 +169,13 @@ impl<'a> TransientQueryFeed<'a> {
         })
     }
 
-    /// Runs the query and passes its results to `rows`. A push query runs indefinitely. Any other query stops when it
-    /// reaches the end offsets of its partitions.
+    /// Runs the query and passes its results to `rows`, until it reaches its `LIMIT` or its idle timeout.
     pub(crate) async fn run(mut self, rows: &mut impl RowSink, timeouts: QueryTimeouts) -> Result<(), Error> {
         let limit = self.query.limit().unwrap_or(usize::MAX);
-        let is_immediate = self.query.can_stream_results();
         let mut logged = self.query.skipped();
-        while !(self.consumer.is_idle() || is_immediate && rows.row_count() >= limit) {
-            let silence_max =
-                if self.query.is_push { timeouts.push_idle_timeout } else { Some(timeouts.stall_timeout) };
-            let Some(polled) = self.poll(silence_max).await? else {
-                if self.query.is_push {
-                    break;
-                }
-                let seconds = timeouts.stall_timeout.as_secs();
-                return Err(Error::other(format!("timed out: no records received for {seconds} s")));
+        while !self.consumer.is_idle() && rows.row_count() < limit {
+            let Some(polled) = self.poll(timeouts.push_idle_timeout).await? else {
+                break;
             };
             for records in &polled {
                 self.process_records(records)?;
@@ -200,33 +185,24 @@ impl<'a> TransientQueryFeed<'a> {
                 logged = self.query.skipped();
                 tracing::warn!(topics = ?self.query.topics(), total = %logged, "push query skipped records");
             }
-            if is_immediate {
-                emit_results(&mut self.results, rows, limit)?;
-                // Deliver rows as soon as they arrive.
-                rows.flush().await?;
-            }
+            emit_results(&mut self.results, rows, limit)?;
+            // Deliver rows as soon as they arrive.
+            rows.flush().await?;
         }
         let found = &mut self.results;
         self.local.flush(&mut |result| found.push(result)).map_err(Error::other)?;
-        if is_immediate {
-            return emit_results(&mut self.results, rows, limit);
-        }
-        self.query.final_rows(self.results).iter().try_for_each(|row| rows.push(row))
+        emit_results(&mut self.results, rows, limit)
     }
 
     fn process_records(&mut self, records: &PartitionRecords) -> Result<(), Error> {
         let Some(&number) = self.partition_indexes.get(&(records.topic.clone(), records.partition)) else {
             return Ok(());
         };
-        let TransientQueryFeed { local, partitions, group, results, merges_by_timestamp, query, .. } = self;
+        let TransientQueryFeed { local, partitions, group, results, merges_by_timestamp, .. } = self;
         let state = &mut partitions[number];
-        let (mut next, mut failed) = (records.next_offset(), None);
+        let mut failed = None;
         let (no_headers, mut headers) = (Headers::default(), Headers::default());
         records.for_each(&mut |record| {
-            if !query.is_push && record.offset.0 >= state.end {
-                next = record.offset.0;
-                return ControlFlow::Break(());
-            }
             if *merges_by_timestamp {
                 state.buffered_count += 1;
                 let (key, value) = (record.key.map(<[u8]>::to_vec), record.value.map(<[u8]>::to_vec));
@@ -259,10 +235,7 @@ impl<'a> TransientQueryFeed<'a> {
                 }
             }
         })?;
-        state.is_at_end |= next >= state.end;
-        if state.is_at_end && !query.is_push {
-            self.consumer.unassign(&records.topic, records.partition);
-        }
+        state.is_at_end |= records.next_offset() >= state.end;
         failed.map_or(Ok(()), |error| Err(Error::other(error)))
     }
 
@@ -317,22 +290,6 @@ impl<'a> TransientQueryFeed<'a> {
         }
         self.advance_watermark()
     }
-}
-
-/// Returns the offset range of a partition that a query needs.
-async fn offset_range(client: &Client, topic: &str, partition: i32, needed: &ReadFilter) -> Result<(i64, i64), Error> {
-    if needed.partition.is_some_and(|required| required != partition) {
-        return Ok((0, 0));
-    }
-    let (mut start, end) = client.offset_range(topic, partition, Isolation::ReadCommitted).await?;
-    if let Some(since) = needed.min_timestamp_ms {
-        start = match client.list_offset(topic, partition, since, Isolation::ReadCommitted).await?.0 {
-            // The partition has no record at or after the requested timestamp, so there is nothing to read.
-            -1 => end,
-            first => start.max(first),
-        };
-    }
-    Ok((start.max(needed.offsets.start), end.min(needed.offsets.end)))
 }
 
 fn emit_results(found: &mut Vec<ResultUpdate>, rows: &mut impl RowSink, limit: usize) -> Result<(), Error> {

@@ -1,26 +1,28 @@
 //! The ksqlDB REST API: `/ksql` for statements, `/query-stream` and `/query` for queries, `/info` and `/healthcheck`.
+//! `/statement` is Thalweg's own endpoint, which accepts every kind of statement.
 //!
 //! Requests and responses follow ksqlDB's public documentation. Each statement is authorized with the ACLs of its user.
 
 mod entities;
 mod metrics;
 mod rows;
+mod statement;
 
 use crate::engine::SessionFactory;
 use crate::error::Error;
 use crate::query_feed::RowSink;
-use crate::session::Session;
+use crate::routing::Tokens;
+use crate::session::{PlannedStatement, Session, StatementResult};
 use client::Client;
 use http_server::{Body, Listener, Request, Response};
-use rows::{RowOutputFormat, RowResponseWriter};
+use rows::RowOutputFormat;
 use schema_registry::{AuthConfig, AuthenticatedUsers, User};
 use serde_json::{Value as Json, json};
-use sql_planner::{StatementOutcome, TransientQuery};
+use sql_planner::{StatementOutcome, Type, Value};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::rc::Rc;
-use std::sync::Arc;
 use tokio::sync::oneshot;
 
 const JSON_CONTENT_TYPE: &str = "application/json";
@@ -78,13 +80,17 @@ impl RestError {
         } else {
             (400, ERROR_CODE_BAD_STATEMENT)
         };
-        let body = json!({
+        let mut body = json!({
             "@type": "statement_error",
             "error_code": code,
             "message": message,
             "statementText": statement,
             "entities": done,
         });
+        if let Error::InvalidStatement(invalid) = error {
+            body["position"] = json!(invalid.pos);
+            body["reason"] = json!(invalid.message);
+        }
         RestError { status, body }
     }
 }
@@ -114,6 +120,7 @@ async fn handle_request(rest: Rc<SqlRestServer>, mut request: Request) -> Respon
         ("GET", "/healthcheck") => Ok(rest.health().await),
         ("GET", "/metrics") => Ok(metrics::metrics_response(&rest.session(&caller)).await),
         ("POST", "/ksql") => rest.execute_statements(&caller, &body).await,
+        ("POST", "/statement") => Rc::clone(&rest).execute_one(caller, &body).await,
         ("POST", "/query") => Rc::clone(&rest).stream_query(caller, &body, RowOutputFormat::ObjectArray).await,
         ("POST", "/query-stream") => {
             let is_json = request.accept_header().is_some_and(|accept| accept.contains(JSON_CONTENT_TYPE));
@@ -122,7 +129,7 @@ async fn handle_request(rest: Rc<SqlRestServer>, mut request: Request) -> Respon
         }
         ("POST", "/close-query") => rest.close_query(&caller, &body),
         _ => {
-            let calls = "POST /ksql, /query-stream, /query, /close-query and GET /info, /healthcheck, /metrics";
+            let calls = "POST /statement, /ksql, /query-stream, /query, /close-query and GET /info, /healthcheck, /metrics";
             Err(RestError::new(404, ERROR_CODE_NOT_FOUND, format!("unknown endpoint; available endpoints are {calls}")))
         }
     };
@@ -134,6 +141,8 @@ struct StatementRequestBody {
     statement: String,
     settings: Json,
     variables: Json,
+    /// Whether `/statement` formats every value as text.
+    has_text_cells: bool,
 }
 
 impl StatementRequestBody {
@@ -149,6 +158,11 @@ impl StatementRequestBody {
             })?,
             settings: first(&["streamsProperties", "properties"]).unwrap_or_default(),
             variables: first(&["sessionVariables"]).unwrap_or_default(),
+            has_text_cells: match &body["cells"] {
+                Json::Null => false,
+                cells if cells.as_str() == Some("text") => true,
+                _ => return Err(bad_request("the field \"cells\" must be \"text\" or absent")),
+            },
         })
     }
 
@@ -224,71 +238,12 @@ impl SqlRestServer {
         let request = StatementRequestBody::parse(body)?;
         let mut session = self.session(&caller);
         request.apply_to_session(&mut session);
-        let to_rest_error = |error: &Error| RestError::for_statement(error, &request.statement, Vec::new());
-        match session.execute(&request.statement).await.map_err(|error| to_rest_error(&error))? {
-            StatementOutcome::RunTransientQuery(query) => {
-                self.stream_rows(&caller, session, query, form).await.map_err(|error| to_rest_error(&error))
-            }
-            StatementOutcome::Row { columns, row } => {
-                let (mut rows, response) = RowResponseWriter::new(form, &columns, None);
-                rows.push_row(&row);
-                rows.close_body(None).await.map_err(|error| to_rest_error(&error))?;
-                Ok(response)
-            }
-            StatementOutcome::Print { topic, from_beginning, limit } => {
-                let printed = session.plan_print(&topic, from_beginning, limit).await;
-                let (session, query) = printed.map_err(|error| to_rest_error(&error))?;
-                self.stream_rows(&caller, session, query, form).await.map_err(|error| to_rest_error(&error))
-            }
-            _ => Err(to_rest_error(&Error::other(
-                "only SELECT and PRINT return rows; send other statements to POST /ksql",
-            ))),
-        }
-    }
-
-    /// Starts a task that streams rows until the query ends or the client disconnects. Returns the HTTP response as
-    /// soon as streaming has started, without waiting for the query to finish.
-    async fn stream_rows(
-        self: Rc<Self>,
-        (user, _): &RestCaller,
-        session: Session,
-        query: Arc<TransientQuery>,
-        form: RowOutputFormat,
-    ) -> Result<Response, Error> {
-        session.authorize(&query)?;
-        let principal = user.to_string();
-        let id = query.is_push.then(|| {
-            self.queries.set(self.queries.get() + 1);
-            format!("transient_{}", self.queries.get())
-        });
-        let (mut rows, response) = RowResponseWriter::new(form, &query.columns, id.as_deref());
-        let (started_tx, started_rx) = oneshot::channel();
-        rows.notify_on_start(started_tx);
-        let (close, closed) = oneshot::channel::<()>();
-        if let Some(id) = &id {
-            self.push_queries.borrow_mut().insert((principal.clone(), id.clone()), close);
-            // Send the result header immediately, because a push query may not produce its first row for a long time.
-            rows.flush().await?;
-        }
-        tokio::task::spawn_local(async move {
-            let disconnected = rows.wait_for_disconnect();
-            let result = tokio::select! {
-                result = session.run_query(&query, &mut rows) => result,
-                () = disconnected => Err(Error::Disconnected),
-                _ = closed, if id.is_some() => Ok(()),
-            };
-            let limit_reached = query.is_push && query.limit().is_some_and(|limit| rows.row_count() >= limit);
-            if let Err(error) = rows.finish_with_result(result, limit_reached).await {
-                tracing::debug!(%error, "the client disconnected before the query response was complete");
-            }
-            if let Some(id) = id {
-                self.push_queries.borrow_mut().remove(&(principal, id));
-            }
-        });
-        match started_rx.await {
-            Ok(Err(error)) => Err(error),
-            Ok(Ok(())) | Err(_) => Ok(response),
-        }
+        let to_rest_error = |error: Error| RestError::for_statement(&error, &request.statement, Vec::new());
+        let PlannedStatement::Rows(query) = session.plan(&request.statement).await.map_err(to_rest_error)? else {
+            let message = "only SELECT and PRINT return rows; send other statements to POST /ksql or /statement";
+            return Err(to_rest_error(Error::other(message)));
+        };
+        self.stream_result(&caller, session, StatementResult::Rows(query), form).await.map_err(to_rest_error)
     }
 
     /// Handles `POST /close-query`: terminates a push query.
@@ -307,14 +262,41 @@ impl SqlRestServer {
 /// Runs one statement of a `/ksql` request and returns its entry in the JSON response, which ksqlDB calls an entity.
 /// Returns `None` if the statement has no entry.
 async fn run_statement(session: &mut Session, statement: &str) -> Result<Option<Json>, Error> {
-    if sql_planner::is_change(statement) {
-        return Ok(Some(entities::command_entity(&session.submit_command(statement).await?, statement)));
-    }
-    match session.execute(statement).await? {
-        StatementOutcome::Insert(record) => session.insert(record).await.map(|()| None),
-        StatementOutcome::RunTransientQuery(_) | StatementOutcome::Row { .. } | StatementOutcome::Print { .. } => {
-            Err(Error::other("use POST /query-stream for statements that return rows"))
+    let has_rows = || Error::other("use POST /query-stream or /statement for statements that return rows");
+    Ok(Some(match session.plan(statement).await? {
+        PlannedStatement::Change => entities::command_entity(&session.submit_command(statement).await?, statement),
+        PlannedStatement::Other(StatementOutcome::Insert(record)) => {
+            return session.insert(record).await.map(|()| None);
         }
-        other => entities::read_only_statement_entity(session, other, statement).await.map(Some),
+        PlannedStatement::Other(outcome) => entities::read_only_statement_entity(session, outcome, statement).await?,
+        PlannedStatement::Setting(_, value) => entities::status_entity(&value, &[], statement),
+        PlannedStatement::Copy(copy) => match session.copy(&copy).await? {
+            StatementResult::Done { message, warnings, .. } => entities::status_entity(&message, &warnings, statement),
+            _ => return Err(has_rows()),
+        },
+        PlannedStatement::Rows(query) if Tokens::new(statement).next_is_any(&["EXPLAIN"]) => {
+            let mut lines = PlanLines(Vec::new());
+            let warnings = query.run(&mut lines).await?;
+            entities::status_entity(&lines.0.join("\n"), &warnings, statement)
+        }
+        PlannedStatement::Rows(_) => return Err(has_rows()),
+    }))
+}
+
+/// Collects the rows of an `EXPLAIN` as lines of text.
+struct PlanLines(Vec<String>);
+
+impl RowSink for PlanLines {
+    fn push(&mut self, row: &[Value]) -> Result<(), Error> {
+        self.0.push(row.iter().map(|cell| sql_planner::to_text(cell, &Type::String)).collect::<Vec<_>>().join("\n"));
+        Ok(())
+    }
+
+    async fn flush(&mut self) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn row_count(&self) -> usize {
+        self.0.len()
     }
 }

@@ -1,25 +1,32 @@
-//! SQL sessions: execute one user's statements in order and run transient queries.
+//! SQL sessions: the entry point through which every front end executes statements.
+//!
+//! Queries that end run on `sql-batch`. All other statements go to `sql-planner`.
 
+mod lookup;
+mod query;
+mod statements;
+
+pub(crate) use query::rows_to_batch;
+pub use query::{CopyOut, Query};
+pub(crate) use statements::PlannedStatement;
+pub use statements::StatementResult;
+
+use crate::bounded::BoundedResources;
 use crate::error::Error;
-use crate::materialized::MaterializedTables;
 use crate::permissions::{Permissions, RECHECK_INTERVAL, User};
-use crate::query_feed::{self, QueryTimeouts, RowSink, TransientQueryFeed};
+use crate::query_feed::{self, QueryTimeouts};
 use crate::query_runner::QueryState;
 use crate::registry::{RemoteRegistry, SchemaRegistrar};
+use crate::settings::{self, Deadline, STATEMENT_MEMORY_LIMIT, STATEMENT_TIMEOUT};
 use crate::shared_state::{CommandResult, EngineRequest, SharedEngineState};
 use crate::stored_state::{StoredQuery, StoredState};
 use crate::time::now_millis;
 use crate::topics::TopicPreparer;
 use authorizer::{Operation, Resource};
 use client::{Admin, Client, Producer, ProducerOptions, ProducerRecord, TopicMetadata};
-use sql_planner::{
-    Catalog, Headers, InsertedRecord, LocalQueryRunner, PersistentQuery, ReadFilter, Source, SourceRecord,
-    StatementOutcome, TopicSettings, TransientQuery, Value,
-};
-use std::pin::Pin;
+use sql_planner::{Catalog, InsertedRecord, PersistentQuery, Source, StatementOutcome, TopicSettings};
 use std::sync::Arc;
 use std::time::Duration;
-use streams::{TableReplica, TableRow};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -42,10 +49,10 @@ pub struct Session {
     permissions: Option<Permissions>,
     /// The remote schema registry, or `None` to use the cluster's built-in one.
     registry: Option<Arc<RemoteRegistry>>,
+    bounded: Arc<BoundedResources>,
+    /// The value of `current_user` in bounded queries.
+    user_name: String,
 }
-
-/// Maximum number of rows in a subquery result, which is held entirely in memory.
-const INNER_ROWS_MAX: usize = 1_000_000;
 
 /// A session's link to its engine.
 #[derive(Clone)]
@@ -63,7 +70,23 @@ impl Session {
     /// Creates a standalone session, whose declarations exist only in this process.
     #[must_use]
     pub fn new(client: Client, catalog: Catalog, timeouts: QueryTimeouts) -> Session {
-        Session { catalog, client, timeouts, engine: None, permissions: None, registry: None }
+        Session::with_resources(client, catalog, timeouts, Arc::new(BoundedResources::standalone(usize::MAX)))
+    }
+
+    fn with_resources(
+        client: Client,
+        catalog: Catalog,
+        timeouts: QueryTimeouts,
+        bounded: Arc<BoundedResources>,
+    ) -> Session {
+        let user_name = "thalweg".to_owned();
+        Session { catalog, client, timeouts, engine: None, permissions: None, registry: None, bounded, user_name }
+    }
+
+    /// Lowers the memory that the bounded queries of a standalone session may use, in bytes.
+    #[must_use]
+    pub fn with_memory_limit(self, bytes: usize) -> Session {
+        Session { bounded: Arc::new(BoundedResources::standalone(bytes)), ..self }
     }
 
     /// Uses a remote schema registry for the streams and tables declared from now on.
@@ -85,7 +108,8 @@ impl Session {
         timeouts: QueryTimeouts,
         engine: EngineHandle,
     ) -> Session {
-        Session { catalog, client, timeouts, engine: Some(engine), permissions: None, registry: None }
+        let bounded = Arc::clone(&engine.shared.bounded);
+        Session { engine: Some(engine), ..Session::with_resources(client, catalog, timeouts, bounded) }
     }
 
     /// Returns the cluster's persistent queries that the user may see, with their states.
@@ -103,24 +127,47 @@ impl Session {
         self.engine.as_ref().map(|engine| engine.shared.cluster_status.skipped(&query.id)).unwrap_or_default()
     }
 
-    /// Plans a statement. If the statement reads from a name that is not a declared stream or table but is the name of
-    /// a topic, the columns are inferred from the topic's records.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the statement is rejected or a request to the cluster fails.
-    pub async fn execute(&mut self, statement: &str) -> Result<StatementOutcome, Error> {
-        self.refresh_catalog().await;
-        loop {
-            match self.catalog.execute(statement) {
-                Err(error) => match &error.missing_source_name {
-                    Some(name)
-                        if infer_stream(&mut self.catalog, &self.client, self.permissions.as_ref(), name).await? => {}
-                    _ => return Err(error.into()),
-                },
-                outcome => return Ok(outcome?),
-            }
+    /// Returns the topics that the user may describe, without the internal ones.
+    pub(crate) async fn visible_topics(&self) -> Result<Vec<TopicMetadata>, Error> {
+        let mut topics = Admin::new(self.client.clone()).list_topics().await?;
+        topics.retain(|topic| !topic.internal && may_describe(self.permissions.as_ref(), &topic.name));
+        Ok(topics)
+    }
+
+    /// Returns the deadline of a statement that starts now.
+    pub(crate) fn deadline(&self) -> Result<Deadline, Error> {
+        self.catalog.setting_value(STATEMENT_TIMEOUT).map_or(Ok(None), settings::parse_timeout).map(Deadline::after)
+    }
+
+    /// Returns the memory limit of a statement, in bytes.
+    pub(crate) fn memory_limit_bytes(&self) -> Result<usize, Error> {
+        let max_bytes = self.bounded.statement_memory_bytes;
+        let value = self.catalog.setting_value(STATEMENT_MEMORY_LIMIT);
+        value.map_or(Ok(max_bytes), |value| settings::parse_memory_limit(value, max_bytes))
+    }
+
+    /// Returns the value of `statement_timeout` or `statement_memory_limit`, as `SHOW` prints it.
+    pub(crate) fn limit_value(&self, name: &str) -> String {
+        match self.catalog.setting_value(name) {
+            Some(value) => value.to_owned(),
+            None if name == STATEMENT_TIMEOUT => "0".to_owned(),
+            None => format!("{}MB", self.bounded.statement_memory_bytes >> 20),
         }
+    }
+
+    /// Sets `statement_timeout` or `statement_memory_limit`, or restores its default if `value` is `None`.
+    pub(crate) fn set_limit(&mut self, name: &str, value: Option<&str>) -> Result<(), Error> {
+        let Some(value) = value else {
+            self.catalog.unset_property(name);
+            return Ok(());
+        };
+        if name == STATEMENT_TIMEOUT {
+            settings::parse_timeout(value)?;
+        } else {
+            settings::parse_memory_limit(value, self.bounded.statement_memory_bytes)?;
+        }
+        self.catalog.set_property(name, value);
+        Ok(())
     }
 
     /// Updates the catalog with the declarations made by other sessions.
@@ -146,6 +193,7 @@ impl Session {
 
     /// Restricts the session to the permissions of `user`, if the engine has an authorizer.
     pub(crate) fn for_user(mut self, user: User) -> Session {
+        self.user_name = user.principal.strip_prefix("User:").unwrap_or(&user.principal).to_owned();
         if let Some(engine) = &mut self.engine {
             self.permissions = engine.shared.permissions(user);
             engine.cached_state = None;
@@ -153,9 +201,9 @@ impl Session {
         self
     }
 
-    /// Checks that the user has the READ permission on every topic that the query reads.
-    pub(crate) fn authorize(&self, query: &TransientQuery) -> Result<(), Error> {
-        self.permissions.as_ref().map_or(Ok(()), |permissions| permissions.require_read(&query.topics()))
+    /// Checks that the user has the READ permission on every topic.
+    fn require_read(&self, topics: &[String]) -> Result<(), Error> {
+        self.permissions.as_ref().map_or(Ok(()), |permissions| permissions.require_read(topics))
     }
 
     /// Submits a statement to the engine for execution. Use this for statements that change the cluster's SQL state.
@@ -163,7 +211,7 @@ impl Session {
     /// # Errors
     ///
     /// Fails if the statement is rejected or the session has no engine.
-    pub async fn submit_command(&self, statement: &str) -> Result<CommandResult, Error> {
+    pub(crate) async fn submit_command(&self, statement: &str) -> Result<CommandResult, Error> {
         let stopping = || Error::other("the engine is stopping");
         let engine = self.engine.as_ref().ok_or_else(|| Error::other("only a SQL engine can persist statements"))?;
         let (reply, reply_rx) = oneshot::channel();
@@ -173,86 +221,24 @@ impl Session {
         reply_rx.await.map_err(|_| stopping())?
     }
 
-    /// Runs a transient query and passes its rows to `rows`.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the topics cannot be read or the sink stops accepting rows.
-    pub async fn run_query(&self, query: &Arc<TransientQuery>, rows: &mut impl RowSink) -> Result<(), Error> {
-        self.authorize(query)?;
-        self.run_resolved_query(&self.resolve_subqueries(query).await?, rows).await
-    }
-
-    /// Runs each subquery and returns a copy of the query in which the subqueries are replaced by their results.
-    fn resolve_subqueries<'a>(
-        &'a self,
-        query: &'a Arc<TransientQuery>,
-    ) -> Pin<Box<dyn Future<Output = Result<Arc<TransientQuery>, Error>> + 'a>> {
-        Box::pin(async move {
-            if query.subqueries().is_empty() {
-                return Ok(Arc::clone(query));
-            }
-            let mut known = Vec::new();
-            for inner in query.subqueries() {
-                let mut rows = SubqueryRows(Vec::new());
-                self.run_resolved_query(&self.resolve_subqueries(inner).await?, &mut rows).await?;
-                known.push(rows.0);
-            }
-            Ok(Arc::new(query.with_subquery_results(known)?))
-        })
-    }
-
-    async fn run_resolved_query(&self, query: &Arc<TransientQuery>, rows: &mut impl RowSink) -> Result<(), Error> {
-        if let Some((copy, needed)) = self.materialized_table_for(query).await? {
-            serve_key_lookup(query, &needed, &copy, rows)?;
-        } else {
-            let starts_late = self.catalog.setting_value("auto.offset.reset") == Some("latest") && query.is_push;
-            TransientQueryFeed::new(&self.client, query, starts_late).await?.run(rows, self.timeouts).await?;
-        }
-        rows.flush().await
-    }
-
-    /// Returns the materialized table that can serve the query, if it is a key lookup.
-    async fn materialized_table_for(
-        &self,
-        query: &TransientQuery,
-    ) -> Result<Option<(Arc<TableReplica>, ReadFilter)>, Error> {
-        let Some(engine) = self.engine.as_ref().filter(|_| !query.is_push) else { return Ok(None) };
-        let [needed] = &query.read_filters()[..] else { return Ok(None) };
-        let table = &needed.source;
-        if needed.keys.is_none() || !table.is_table || table.has_headers() {
-            return Ok(None);
-        }
-        let copies: &MaterializedTables = &engine.shared.materialized_tables;
-        Ok(copies.get_or_materialize(table).await?.map(|copy| (copy, needed.clone())))
-    }
-
-    /// Plans a `PRINT` statement as a push query over a topic. Returns the query and the session in which the query
-    /// must be run.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the topic does not exist.
-    pub async fn plan_print(
-        &self,
-        topic: &str,
-        from_beginning: bool,
-        limit: Option<usize>,
-    ) -> Result<(Session, Arc<TransientQuery>), Error> {
-        let mut session = Session { engine: None, ..self.clone() };
+    /// Plans a `PRINT` statement as a continuous query over a topic.
+    async fn plan_print(&self, topic: &str, from_beginning: bool, limit: Option<usize>) -> Result<Query, Error> {
         let found = find_topic(&self.client, topic).await?;
         let found = found
+            .filter(|found| may_describe(self.permissions.as_ref(), &found.name))
             .ok_or_else(|| Error::other(format!("topic {topic} does not exist; use SHOW TOPICS to list topics")))?;
         let topic = &found.name;
+        self.require_read(std::slice::from_ref(topic))?;
         let samples = query_feed::sample_latest_records(&self.client, &found, INFERENCE_TIMEOUT).await?;
         let samples: Vec<sql_planner::SampleRecord<'_>> =
             samples.iter().map(|(key, value)| (key.as_deref(), value.as_deref())).collect();
-        session.catalog.infer_stream(topic, topic, &samples)?;
-        session.catalog.set_property("auto.offset.reset", if from_beginning { "earliest" } else { "latest" });
+        let mut catalog = self.catalog.clone();
+        catalog.infer_stream(topic, topic, &samples)?;
+        catalog.set_property("auto.offset.reset", if from_beginning { "earliest" } else { "latest" });
         let limit = limit.map(|limit| format!(" LIMIT {limit}")).unwrap_or_default();
         let query = format!("SELECT ROWTIME, ROWPARTITION, ROWOFFSET, * FROM `{topic}` EMIT CHANGES{limit}");
-        match session.catalog.execute(&query)? {
-            StatementOutcome::RunTransientQuery(transient) => Ok((session, transient)),
+        match catalog.execute(&query)? {
+            StatementOutcome::RunTransientQuery(transient) => self.continuous_query(transient, &catalog),
             _ => Err(Error::other("internal error: SELECT did not return a result set")),
         }
     }
@@ -261,9 +247,11 @@ impl Session {
     ///
     /// # Errors
     ///
-    /// Fails if the cluster rejects the record.
-    pub async fn insert(&self, record: InsertedRecord) -> Result<(), Error> {
+    /// Fails if the user may not write to the topic, or the cluster rejects the record.
+    pub(crate) async fn insert(&self, record: InsertedRecord) -> Result<(), Error> {
         let InsertedRecord { topic, key, value, timestamp } = record;
+        // On the Postgres port, the client has the node's identity, so the brokers do not apply the user's ACLs.
+        self.permissions.as_ref().map_or(Ok(()), |user| user.require(Operation::Write, Resource::topic(&topic)))?;
         let options = ProducerOptions { linger: Duration::ZERO, ..ProducerOptions::default() };
         let producer = Producer::new(self.client.clone(), options).await?;
         let (partition, timestamp_ms) = (None, timestamp.unwrap_or_else(now_millis));
@@ -298,27 +286,8 @@ impl Session {
     }
 }
 
-/// Collects the rows of a subquery.
-struct SubqueryRows(Vec<Vec<Value>>);
-
-impl RowSink for SubqueryRows {
-    fn push(&mut self, row: &[Value]) -> Result<(), Error> {
-        if self.0.len() == INNER_ROWS_MAX {
-            return Err(Error::other(format!(
-                "a subquery returned more than {INNER_ROWS_MAX} rows; rewrite it as a join: JOIN (SELECT ...) q ON ..."
-            )));
-        }
-        self.0.push(row.to_vec());
-        Ok(())
-    }
-
-    async fn flush(&mut self) -> Result<(), Error> {
-        Ok(())
-    }
-
-    fn row_count(&self) -> usize {
-        self.0.len()
-    }
+fn may_describe(permissions: Option<&Permissions>, topic: &str) -> bool {
+    permissions.is_none_or(|permissions| permissions.allows(Operation::Describe, Resource::topic(topic)))
 }
 
 /// Finds a topic by name. Falls back to a case-insensitive match, because unquoted identifiers are uppercased.
@@ -352,32 +321,4 @@ pub(crate) async fn infer_stream(
         samples.iter().map(|(key, value)| (key.as_deref(), value.as_deref())).collect();
     catalog.infer_stream(name, &topic.name, &samples)?;
     Ok(true)
-}
-
-/// Serves a key lookup from a materialized table.
-fn serve_key_lookup(
-    query: &Arc<TransientQuery>,
-    needed: &ReadFilter,
-    copy: &TableReplica,
-    rows: &mut impl RowSink,
-) -> Result<(), Error> {
-    let mut local = LocalQueryRunner::new(query).map_err(Error::other)?;
-    let topic = local.topic_index(&needed.source.topic).expect("the query should read this topic");
-    let (mut found, headers) = (Vec::new(), Headers::default());
-    let mut take = |row: &TableRow| {
-        let event = SourceRecord {
-            partition: row.partition,
-            offset: row.offset,
-            timestamp: row.timestamp,
-            key: Some(&row.key),
-            value: Some(&row.value),
-            headers: &headers,
-        };
-        local.process_event(topic, &event, &mut |result| found.push(result)).map_err(Error::other)
-    };
-    for key in needed.keys.iter().flatten() {
-        copy.rows(key, needed.source.window_bytes()).iter().try_for_each(&mut take)?;
-    }
-    local.flush(&mut |result| found.push(result)).map_err(Error::other)?;
-    query.final_rows(found).iter().try_for_each(|row| rows.push(row))
 }

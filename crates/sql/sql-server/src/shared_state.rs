@@ -1,5 +1,6 @@
 //! The state that the threads of an engine share, and the requests to change it.
 
+use crate::bounded::BoundedResources;
 use crate::error::Error;
 use crate::materialized::MaterializedTables;
 use crate::permissions::{Authorizer, Permissions, User};
@@ -39,6 +40,7 @@ pub struct CommandResult {
 
 /// Engine state shared by all threads.
 pub(crate) struct SharedEngineState {
+    pub(crate) bounded: Arc<BoundedResources>,
     pub(crate) cluster: ClusterConnectionConfig,
     pub(crate) materialized_tables: MaterializedTables,
     pub(crate) registry: Arc<BuiltInRegistry>,

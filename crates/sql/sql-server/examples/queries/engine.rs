@@ -6,7 +6,7 @@ use http_server::{Listener, ListenerOptions};
 use schema_registry::{AnonymousPolicy, AuthConfig, ClusterConnectionConfig};
 use std::io::Write;
 use std::path::Path;
-use thalweg_sql_server::{Engine, Error, serve, serve_postgres};
+use thalweg_sql_server::{Engine, Error, QueryOptions, serve, serve_postgres};
 use tokio::task::LocalSet;
 
 /// Starts the engine and prints `ready` followed by the ksqlDB API port and the Postgres port.
@@ -15,6 +15,7 @@ pub(crate) async fn run(bootstrap: &str, dir: &str) -> Result<(), Error> {
         ClusterConnectionConfig { bootstrap: bootstrap.to_owned(), security: None },
         Path::new(dir),
         None,
+        &QueryOptions::default(),
     )?;
     let listen = || Listener::open("127.0.0.1:0", &ListenerOptions::default()).map_err(message_error);
     let (rest, postgres) = (listen()?, listen()?);

@@ -1,275 +1,318 @@
-//! Runs queries from Postgres clients. A query runs in Thalweg's SQL engine if possible. Otherwise, the rows that it
-//! needs are read from topics and the query is evaluated in the Postgres dialect.
+//! Runs and describes the statements of a Postgres client.
 
-use super::{PostgresClient, StatementError};
+use super::PostgresClient;
+use super::datums::{batch_to_rows, pg_type_of};
+use super::output::{ContinuousRows, RowTarget, RowWriter};
+use super::session_statements::{SessionStatement, cursor_not_found};
+use super::system_catalogs::mentions_system_names;
+use crate::copy::{CopyStatement, OutputFormat};
 use crate::error::Error;
-use crate::query_feed::RowSink;
-use pgwire::{Catalog, Column, Datum, PgType, Query, Relation, RelationScan};
-use sql_planner::{Source, StatementOutcome, TransientQuery, Type, Value};
-use std::rc::Rc;
-use std::sync::Arc;
+use crate::routing::Tokens;
+use crate::session::{Query, StatementResult};
+use pgwire::{Column, CopyFormat, Datum, PgType};
+use sql_planner::{Catalog, ScriptTokenKind};
 
-/// Maximum result size. Results are buffered in memory until they are sent.
-const ROWS_BYTES_MAX: usize = 512 * 1024 * 1024;
-/// Estimated memory overhead of a value, in addition to its text.
-const VALUE_BYTES: usize = 32;
+/// Maximum number of columns in a result, as in PostgreSQL.
+const MAX_COLUMNS: usize = 1664;
 
-/// A result set.
-pub(super) struct ResultSet {
-    pub(super) columns: Vec<Column>,
-    pub(super) rows: Vec<Vec<Datum>>,
-    /// The command tag that completes the response.
-    pub(super) tag: &'static str,
+/// The rows of a statement that has not started yet.
+pub(super) enum Rows {
+    Ready(Vec<Vec<Datum>>),
+    /// The text of a query on the system catalogs.
+    System(String),
+    Query(Query),
 }
 
-/// Lowercases an all-uppercase name, because Postgres clients expect unquoted identifiers in lowercase.
-fn to_postgres_case(name: &str) -> String {
-    if name.chars().any(char::is_lowercase) { name.to_owned() } else { name.to_lowercase() }
-}
-
-pub(super) fn pg_type_of(ty: &Type) -> PgType {
-    match ty {
-        Type::Boolean => PgType::BOOL,
-        Type::Int => PgType::INT4,
-        Type::BigInt => PgType::INT8,
-        Type::Double => PgType::FLOAT8,
-        Type::Decimal(..) => PgType::NUMERIC,
-        Type::Bytes => PgType::BYTEA,
-        Type::Date => PgType::DATE,
-        Type::Time => PgType::TIME,
-        // Map to `timestamptz`, because a Thalweg SQL timestamp is an absolute instant rather than a local time.
-        Type::Timestamp => PgType::TIMESTAMPTZ,
-        Type::Array(_) | Type::Map(..) | Type::Struct(_) => PgType::JSON,
-        Type::String | Type::Null => PgType::TEXT,
-    }
-}
-
-pub(super) fn to_datum(value: &Value, ty: &Type) -> Datum {
-    match value {
-        Value::Null => Datum::Null,
-        Value::Boolean(value) => Datum::Bool(*value),
-        Value::Int(number) => Datum::Int(i64::from(*number)),
-        Value::BigInt(number) => Datum::Int(*number),
-        Value::Double(number) => Datum::Float(*number),
-        Value::Decimal(_) => Datum::parse_numeric(&sql_planner::to_text(value, ty)).unwrap_or_default(),
-        Value::Text(text) => Datum::Text(Arc::clone(text)),
-        Value::Bytes(bytes) => Datum::Bytes(Arc::clone(bytes)),
-        Value::Date(days) => Datum::Date(*days),
-        Value::Time(millis) => Datum::Time(i64::from(*millis) * 1000),
-        Value::Timestamp(millis) => Datum::Timestamp(millis.saturating_mul(1000)),
-        Value::Array(_) | Value::Map(_) | Value::Struct(_) => Datum::text(sql_planner::to_json(value, ty)),
-    }
-}
-
-/// Collects the rows of a query.
-struct RowCollector<'a> {
-    types: &'a [(String, Type)],
-    /// The Postgres types to which the column values are converted. If `None`, the columns keep their own types.
-    target_types: Option<Vec<PgType>>,
-    rows: Vec<Vec<Datum>>,
-    bytes: usize,
-}
-
-impl RowSink for RowCollector<'_> {
-    fn push(&mut self, row: &[Value]) -> Result<(), Error> {
-        let value = |(at, (value, (_, ty))): (usize, (&Value, &(String, Type)))| {
-            let value = to_datum(value, ty);
-            match &self.target_types {
-                Some(target_types) if target_types[at] != pg_type_of(ty) => {
-                    value.try_convert(target_types[at]).unwrap_or(value)
-                }
-                _ => value,
-            }
-        };
-        let row: Vec<Datum> = row.iter().zip(self.types).enumerate().map(value).collect();
-        self.bytes += row.iter().map(|value| VALUE_BYTES + value.byte_len()).sum::<usize>();
-        self.rows.push(row);
-        if self.bytes > ROWS_BYTES_MAX {
-            return Err(Error::other("the result exceeds 512 MiB; add LIMIT or a WHERE condition"));
+/// Returns the columns and rows of a result that has rows.
+fn result_rows(result: StatementResult) -> Result<(Vec<Column>, Rows), Error> {
+    match result {
+        StatementResult::Rows(query) if query.is_continuous() && query.continuous_limit().is_none() => {
+            Err(Error::query("0A000", "the query never ends, so the client would wait forever; add LIMIT"))
         }
-        Ok(())
-    }
-
-    async fn flush(&mut self) -> Result<(), Error> {
-        Ok(())
-    }
-
-    fn row_count(&self) -> usize {
-        self.rows.len()
+        StatementResult::Rows(query) if query.arrow_columns().len() > MAX_COLUMNS => {
+            Err(Error::query("54011", format!("a query can return at most {MAX_COLUMNS} columns")))
+        }
+        StatementResult::Rows(query) => {
+            let columns = query.arrow_columns().iter();
+            let columns =
+                columns.map(|column| Column { name: column.name.clone(), ty: pg_type_of(&column.data_type) }).collect();
+            Ok((columns, Rows::Query(query)))
+        }
+        StatementResult::Listing { columns, rows } => {
+            let columns = columns.iter().map(|name| Column { name: name.to_lowercase(), ty: PgType::TEXT }).collect();
+            Ok((columns, Rows::Ready(rows.into_iter().map(|row| row.into_iter().map(Datum::text).collect()).collect())))
+        }
+        _ => Err(needs_service()),
     }
 }
 
-/// How a query is executed.
-enum QueryExecution {
-    /// The query runs in Thalweg's SQL engine and returns the given columns.
-    SqlEngine(Arc<TransientQuery>, Vec<Column>),
-    /// The query has no `FROM` clause and is already evaluated.
-    Row(ResultSet),
-    /// The query is evaluated in the Postgres dialect against the given catalog.
-    Postgres(Query, Rc<Catalog>),
+fn needs_service() -> Error {
+    Error::query("25006", "this server is read-only and runs no persistent queries; use a node's SQL service")
 }
 
-/// The version of the stream and table declarations that a session sees, used to detect that the cached Postgres
-/// catalog is stale.
-#[derive(PartialEq)]
-pub(super) enum CatalogVersion {
-    /// The version number of the stream and table declarations that the session got from the SQL engine.
-    Engine(u64),
-    /// The `CREATE` statements of the session's streams and tables. They serve as the version when this process does
-    /// not run a SQL engine.
-    Local(Vec<String>),
+/// Returns whether a statement returns rows, and changes nothing.
+fn returns_rows(tokens: &Tokens<'_>) -> bool {
+    tokens.is_query() || tokens.next_is_any(&["EXPLAIN", "SHOW", "LIST", "DESCRIBE", "PRINT"])
 }
 
 impl PostgresClient {
-    /// Returns the Postgres catalog for the current declarations.
-    async fn catalog(&mut self) -> Rc<Catalog> {
-        let declared = match self.session.catalog_version() {
-            Some(version) => CatalogVersion::Engine(version),
-            None => CatalogVersion::Local(
-                self.session.catalog.sources().map(|source| source.to_create_statement()).collect(),
-            ),
-        };
-        if let Some((known, catalog)) = &self.catalog
-            && *known == declared
-        {
-            return Rc::clone(catalog);
+    /// Runs a statement and sends its result, except for the command tag, which it returns. If `with_columns` is true,
+    /// rows are preceded by their description.
+    pub(super) async fn run(&mut self, text: &str, with_columns: bool) -> Result<String, Error> {
+        let tokens = Tokens::new(text);
+        if let Some(statement) = SessionStatement::parse(&tokens)? {
+            return self.run_session_statement(statement, with_columns).await;
         }
-        let views = self.session.queries().await;
-        let relation = |source: &Arc<Source>| {
-            let view = views.iter().find(|(query, _)| query.into == source.name);
-            let fields: Vec<(&str, &Type, bool)> = source.fields().collect();
-            Relation {
-                name: to_postgres_case(&source.name),
-                columns: fields.iter().map(|(name, ty, _)| (to_postgres_case(name), pg_type_of(ty))).collect(),
-                // Report no primary key for a windowed table, because its record key includes the window, which is not
-                // one of the table's columns.
-                keys: match source.is_table && source.windowing().is_none() {
-                    true => fields.iter().filter(|(.., is_key)| *is_key).count(),
-                    false => 0,
-                },
-                view: view.map(|(query, _)| query.statement.clone()),
-            }
-        };
-        let relations = self.session.catalog.sources().map(relation).collect();
-        let version = format!("PostgreSQL {} (Thalweg {})", pgwire::SERVER_VERSION, env!("CARGO_PKG_VERSION"));
-        let catalog = Rc::new(Catalog::new(relations, "thalweg", &version));
-        self.catalog = Some((declared, Rc::clone(&catalog)));
-        catalog
+        if tokens.next_is_any(&["COPY"]) {
+            return self.run_copy(&CopyStatement::parse(&tokens)?, text).await;
+        }
+        if !returns_rows(&tokens) {
+            return self.run_command(text).await;
+        }
+        let (columns, rows) = self.open_rows(text).await?;
+        if with_columns {
+            self.wire.connection.send_row_description(&columns);
+        }
+        let count = self.write_rows(&columns, rows, RowTarget::Client).await?;
+        Ok(if tokens.next_is_any(&["EXPLAIN"]) { "EXPLAIN".to_owned() } else { format!("SELECT {count}") })
     }
 
-    async fn choose_execution(&mut self, text: &str) -> Result<QueryExecution, StatementError> {
-        self.session.refresh_catalog().await;
-        let catalog = self.catalog().await;
-        let query = match Query::new(text, &catalog) {
-            Ok(query) if query.scans().is_empty() || text.contains('"') => {
-                return Ok(QueryExecution::Postgres(query, catalog));
-            }
-            // If the query failed to compile in the Postgres dialect, return the error, unless it is a syntax error
-            // (42601) or an unknown table (42P01). In those two cases the query may still succeed in Thalweg's SQL,
-            // which has a different grammar and can read undeclared topics.
-            Err(err) if !matches!(err.code, "42601" | "42P01") => return Err(err.into()),
-            other => other,
-        };
-        // If the query also compiles in the Postgres dialect, use the column names and types from that dialect, so that
-        // the client sees what Postgres would return.
-        let theirs = query.as_ref().map(Query::columns).unwrap_or_default();
-        let named = |columns: &[(String, Type)]| match theirs.len() == columns.len() {
-            true => theirs.iter().map(|(name, kind)| Column { name: name.clone(), ty: *kind }).collect(),
-            false => {
-                columns.iter().map(|(name, ty)| Column { name: to_postgres_case(name), ty: pg_type_of(ty) }).collect()
-            }
-        };
-        match (self.session.execute(text).await, query) {
-            (Ok(StatementOutcome::RunTransientQuery(transient)), _) if transient.is_push => {
-                Err(Error::other("EMIT CHANGES never ends, so the client would wait forever; remove it").into())
-            }
-            (Ok(StatementOutcome::RunTransientQuery(transient)), _) => {
-                let columns = named(&transient.columns);
-                Ok(QueryExecution::SqlEngine(transient, columns))
-            }
-            (Ok(StatementOutcome::Row { columns, row }), _) => {
-                let row = row.iter().zip(&columns).map(|(value, (_, ty))| to_datum(value, ty)).collect();
-                Ok(QueryExecution::Row(ResultSet { columns: named(&columns), rows: vec![row], tag: "SELECT" }))
-            }
-            (_, Ok(query)) => Ok(QueryExecution::Postgres(query, catalog)),
-            (Err(error), Err(err)) => Err(if err.code == "42P01" { err.into() } else { error.into() }),
-            (Ok(_), Err(err)) => Err(err.into()),
+    /// Plans a statement that returns rows.
+    pub(super) async fn open_rows(&mut self, text: &str) -> Result<(Vec<Column>, Rows), Error> {
+        match self.system_query_columns(text).await? {
+            Some(columns) => Ok((columns, Rows::System(text.to_owned()))),
+            None => result_rows(self.session.execute(text).await?),
         }
     }
 
-    /// Returns a query's result columns.
-    pub(super) async fn result_columns(&mut self, text: &str) -> Result<Vec<Column>, StatementError> {
-        Ok(match self.choose_execution(text).await? {
-            QueryExecution::SqlEngine(_, columns) => columns,
-            QueryExecution::Row(table) => table.columns,
-            QueryExecution::Postgres(query, _) => {
-                query.columns().into_iter().map(|(name, ty)| Column { name, ty }).collect()
-            }
-        })
-    }
-
-    /// Infers the types of a query's parameters from the expressions they are compared with.
-    pub(super) async fn infer_parameter_types(&mut self, text: &str, kinds: &[PgType]) -> Vec<PgType> {
-        let known = kinds.iter().map(|kind| if kind.0 == 0 { PgType::TEXT } else { *kind }).collect();
-        if kinds.iter().all(|kind| kind.0 != 0) {
-            return known;
-        }
-        let catalog = self.catalog().await;
-        Query::infer_parameter_types(text, kinds, &catalog).unwrap_or(known)
-    }
-
-    /// Runs a query and returns its rows.
-    pub(super) async fn run_query(&mut self, text: &str) -> Result<ResultSet, StatementError> {
-        match self.choose_execution(text).await? {
-            QueryExecution::Row(table) => Ok(table),
-            QueryExecution::SqlEngine(transient, columns) => {
-                let target_types = Some(columns.iter().map(|column| column.ty).collect());
-                let mut rows = RowCollector { types: &transient.columns, target_types, rows: Vec::new(), bytes: 0 };
-                self.session.run_query(&transient, &mut rows).await?;
-                let rows = rows.rows;
-                Ok(ResultSet { columns, rows, tag: "SELECT" })
-            }
-            QueryExecution::Postgres(query, catalog) => {
-                let (mut scans, mut bytes) = (Vec::new(), 0);
-                for scan in query.scans() {
-                    scans.push(self.scan(scan, &catalog, &mut bytes).await?);
-                }
-                let rows = query.run(&catalog, scans)?;
-                let columns = query.columns().into_iter().map(|(name, ty)| Column { name, ty }).collect();
-                Ok(ResultSet { columns, rows, tag: "SELECT" })
-            }
-        }
-    }
-
-    /// Reads the rows of a stream or table for a query in the Postgres dialect. Adds their size to `bytes`.
-    async fn scan(
+    /// Runs a planned statement, sends its warnings, and returns the number of its rows.
+    pub(super) async fn write_rows(
         &mut self,
-        scan: &RelationScan,
-        catalog: &Catalog,
-        bytes: &mut usize,
-    ) -> Result<Vec<Vec<Datum>>, StatementError> {
-        let name = catalog.relation_name(scan);
-        let source = self.session.catalog.sources().find(|source| to_postgres_case(&source.name) == name).cloned();
-        let source = source.ok_or_else(|| Error::other(format!("{name} has been dropped")))?;
-        let quoted = |name: &str| format!("`{}`", name.replace('`', "``"));
-        let fields: Vec<String> = source.fields().map(|(name, ..)| quoted(name)).collect();
-        let condition = |(column, operator, value): &(usize, &str, Datum)| {
-            format!("{} {operator} {}", fields[*column], value.to_literal())
+        columns: &[Column],
+        rows: Rows,
+        target: RowTarget<'_>,
+    ) -> Result<usize, Error> {
+        let (ready, query) = match rows {
+            Rows::Ready(rows) => (rows, None),
+            Rows::System(text) => (self.run_system_query(&text).await?, None),
+            Rows::Query(query) => (Vec::new(), Some(query)),
         };
-        let conditions: Vec<String> = scan.conditions.iter().map(condition).collect();
-        let mut text = format!("SELECT {} FROM {}", fields.join(", "), quoted(&source.name));
-        if !conditions.is_empty() {
-            text.push_str(&format!(" WHERE {}", conditions.join(" AND ")));
-        }
-        if let Some(limit) = scan.limit {
-            text.push_str(&format!(" LIMIT {limit}"));
-        }
-        let StatementOutcome::RunTransientQuery(transient) = self.session.execute(&text).await? else {
-            return Err(Error::other("internal error: SELECT did not return a result set").into());
+        let is_iso_8601 = self.settings.get("intervalstyle") == Some("iso_8601");
+        let bytes_left = self.session.memory_limit_bytes()?;
+        let mut writer = RowWriter { wire: &mut self.wire, columns, target, is_iso_8601, bytes_left, row_count: 0 };
+        writer.write(ready).await?;
+        let warnings = match query {
+            None => Vec::new(),
+            Some(query) if query.is_continuous() => {
+                let mut sink = ContinuousRows { writer: &mut writer, types: query.columns(), pending: Vec::new() };
+                query.run(&mut sink).await?
+            }
+            Some(query) => {
+                let mut batches = query.into_batches()?;
+                while let Some(batch) = batches.next_batch().await? {
+                    writer.write(batch_to_rows(&batch, is_iso_8601)?).await?;
+                }
+                batches.warnings()
+            }
         };
-        let mut rows = RowCollector { types: &transient.columns, target_types: None, rows: Vec::new(), bytes: *bytes };
-        self.session.run_query(&transient, &mut rows).await?;
-        *bytes = rows.bytes;
-        Ok(rows.rows)
+        let row_count = writer.row_count;
+        self.send_warnings(&warnings);
+        Ok(row_count)
+    }
+
+    pub(super) fn send_warnings(&mut self, warnings: &[String]) {
+        if self.settings.get("client_min_messages") != Some("error") {
+            warnings.iter().for_each(|warning| self.wire.connection.send_notice("WARNING", warning));
+        }
+    }
+
+    /// Runs a statement that returns no rows.
+    async fn run_command(&mut self, text: &str) -> Result<String, Error> {
+        let resolved = self.session.catalog.substitute_variables(text)?;
+        let tokens = Tokens::new(&resolved);
+        let is_change = sql_planner::is_change(&resolved) || tokens.next_is_any(&["INSERT", "COPY"]);
+        if is_change {
+            self.check_change_allowed()?;
+        }
+        let StatementResult::Done { tag, message, warnings } = self.session.execute(text).await? else {
+            return Err(Error::query("0A000", "a statement that returns rows cannot start with a variable"));
+        };
+        self.send_warnings(&warnings);
+        if is_change && !message.is_empty() && self.settings.get("client_min_messages") == Some("notice") {
+            self.wire.connection.send_notice("NOTICE", &message);
+        }
+        Ok(tag)
+    }
+
+    fn check_change_allowed(&self) -> Result<(), Error> {
+        if self.session.catalog_version().is_none() {
+            return Err(needs_service());
+        }
+        if self.settings.get("default_transaction_read_only") == Some("on") {
+            return Err(Error::query("25006", "cannot make changes in a read-only session"));
+        }
+        if self.transaction.is_some() {
+            let reason = "this statement cannot run inside a transaction block, because it cannot be rolled back";
+            return Err(Error::query("25001", format!("{reason}; end the transaction, or enable autocommit")));
+        }
+        Ok(())
+    }
+
+    async fn run_copy(&mut self, copy: &CopyStatement, text: &str) -> Result<String, Error> {
+        let format = match copy.format {
+            _ if copy.object.is_some() => return self.run_command(text).await,
+            Some(OutputFormat::Parquet | OutputFormat::Json) => return self.copy_file(copy, text).await,
+            Some(OutputFormat::Csv) => CopyFormat::Csv(char::from(copy.delimiter.unwrap_or(b','))),
+            Some(OutputFormat::Binary) => CopyFormat::Binary,
+            Some(OutputFormat::Text) | None => CopyFormat::Text,
+        };
+        let (columns, rows) = self.open_rows(&copy.query).await?;
+        self.wire.connection.begin_copy_rows(columns.len(), format);
+        if copy.has_header {
+            let names: Vec<Datum> = columns.iter().map(|column| Datum::text(column.name.as_str())).collect();
+            self.wire.connection.send_copy_row(&names, &columns, format);
+        }
+        let count = self.write_rows(&columns, rows, RowTarget::Copy(format)).await?;
+        self.wire.connection.end_copy_rows(format);
+        Ok(format!("COPY {count}"))
+    }
+
+    /// Runs `COPY .. TO STDOUT` in a format that PostgreSQL does not have.
+    async fn copy_file(&mut self, copy: &CopyStatement, text: &str) -> Result<String, Error> {
+        let StatementResult::Copy(mut output) = self.session.execute(text).await? else {
+            return Err(Error::other("internal error: COPY did not return a file"));
+        };
+        self.wire.connection.begin_copy_out(output.column_count(), copy.format == Some(OutputFormat::Parquet));
+        while let Some(chunk) = output.next_chunk().await? {
+            for part in chunk.chunks(64 << 10) {
+                self.wire.connection.send_copy_data(part);
+                self.wire.flush_if_full().await?;
+            }
+        }
+        self.wire.connection.end_copy_out();
+        self.send_warnings(&output.warnings());
+        Ok(format!("COPY {}", output.row_count()))
+    }
+
+    /// Returns a statement's result columns, or `None` if it returns no rows.
+    pub(super) async fn describe(&mut self, text: &str) -> Result<Option<Vec<Column>>, Error> {
+        let tokens = Tokens::new(text);
+        match SessionStatement::parse(&tokens)? {
+            Some(SessionStatement::Fetch { cursor, .. }) => {
+                self.wire.connection.cursor_columns(&cursor).map(Some).ok_or_else(|| cursor_not_found(&cursor))
+            }
+            Some(statement) => Ok(statement.result_column().map(|column| vec![column])),
+            None if returns_rows(&tokens) => self.open_rows(text).await.map(|(columns, _)| Some(columns)),
+            None => Ok(None),
+        }
+    }
+
+    /// Completes `declared`, in which OID 0 stands for an unknown type. A parameter whose type cannot be inferred is
+    /// `text`. An invalid statement fails when its columns are described.
+    pub(super) async fn parameter_types(&mut self, text: &str, declared: &[PgType]) -> Vec<PgType> {
+        let is_known = |ty: &PgType| ty.0 != 0 && *ty != PgType::UNKNOWN;
+        let inferred =
+            if declared.iter().all(is_known) { Vec::new() } else { self.infer_parameter_types(text, declared).await };
+        let complete = |(at, ty): (usize, &PgType)| match is_known(ty) {
+            true => *ty,
+            false => inferred.get(at).copied().unwrap_or(PgType::TEXT),
+        };
+        declared.iter().enumerate().map(complete).collect()
+    }
+
+    async fn infer_parameter_types(&mut self, text: &str, declared: &[PgType]) -> Vec<PgType> {
+        let text = match SessionStatement::parse(&Tokens::new(text)) {
+            Ok(Some(SessionStatement::Declare { query, .. })) => query,
+            _ => text,
+        };
+        let tokens = Tokens::new(text);
+        if mentions_system_names(&tokens) {
+            let catalog = self.catalog().await;
+            if let Ok(types) = pgwire::Query::infer_parameter_types(text, declared, &catalog) {
+                return types;
+            }
+        }
+        self.session.refresh_catalog().await;
+        if !tokens.is_bounded_query() {
+            return insert_parameter_types(&self.session.catalog, tokens, declared.len()).unwrap_or_default();
+        }
+        let Ok(deadline) = self.session.deadline() else { return Vec::new() };
+        let (text, arrays) = unwrap_array_parameters(&tokens);
+        let types = deadline.run(self.session.plan_bounded(&text, deadline)).await.map(|query| query.parameter_types());
+        let types = types.unwrap_or_default().into_iter().map(|ty| ty.as_ref().map_or(PgType::TEXT, pg_type_of));
+        let is_array = |at: usize| arrays.iter().any(|name| name[1..].parse() == Ok(at + 1));
+        types.enumerate().map(|(at, ty)| if is_array(at) { ty.array_type() } else { ty }).collect()
+    }
+}
+
+/// Rewrites `x = ANY($1)` to `x = ($1)`, from which the type of the array's elements can be inferred. Returns the new
+/// text and the parameters that are arrays.
+fn unwrap_array_parameters<'a>(tokens: &Tokens<'a>) -> (String, Vec<&'a str>) {
+    let (all, mut arrays) = (tokens.rest(), Vec::new());
+    let (mut text, start) = (tokens.text_of(all).to_owned(), all.first().map_or(0, |first| first.pos));
+    for run in all.windows(4) {
+        if let [word, open, parameter, close] = run
+            && (word.is("ANY") || word.is("ALL"))
+            && open.is("(")
+            && parameter.kind == ScriptTokenKind::Parameter
+            && close.is(")")
+        {
+            text.replace_range(word.pos - start..word.pos - start + 3, "   ");
+            arrays.push(parameter.text);
+        }
+    }
+    (text, arrays)
+}
+
+/// Gives each parameter that is a whole value of `INSERT INTO name [(columns)] VALUES (..)` the type of its column.
+fn insert_parameter_types(catalog: &Catalog, mut tokens: Tokens<'_>, count: usize) -> Option<Vec<PgType>> {
+    let stored_name = |tokens: &mut Tokens<'_>| {
+        let word = tokens.eat_kind(ScriptTokenKind::Word).map(|word| word.to_uppercase());
+        word.or_else(|| tokens.eat_kind(ScriptTokenKind::QuotedName))
+    };
+    tokens.eat("INSERT INTO").then_some(())?;
+    let source = catalog.source(&stored_name(&mut tokens)?)?;
+    let names: Vec<String> = match tokens.eat_parenthesized().map(Tokens::new) {
+        Some(mut list) => {
+            std::iter::from_fn(|| stored_name(&mut list).filter(|_| list.eat(",") || list.is_at_end())).collect()
+        }
+        None => source.fields().map(|(name, ..)| name.to_owned()).collect(),
+    };
+    tokens.eat("VALUES").then_some(())?;
+    let (values, mut types, mut depth) = (Tokens::new(tokens.eat_parenthesized()?), vec![PgType::TEXT; count], 0);
+    let items = values.rest().split(|token| {
+        depth += i32::from(token.is("(") || token.is("[")) - i32::from(token.is(")") || token.is("]"));
+        depth == 0 && token.is(",")
+    });
+    for (item, name) in items.zip(names) {
+        if let [parameter] = item
+            && parameter.kind == ScriptTokenKind::Parameter
+            && let Some((_, ty, _)) = source.fields().find(|(known, ..)| *known == name)
+        {
+            let at = parameter.text[1..].parse::<usize>().ok()?.checked_sub(1)?;
+            *types.get_mut(at)? = pg_type_of(&sql_batch::arrow_type(ty));
+        }
+    }
+    Some(types)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Catalog, PgType, Tokens, insert_parameter_types, unwrap_array_parameters};
+
+    #[test]
+    fn array_parameters_are_unwrapped() {
+        let (text, arrays) = unwrap_array_parameters(&Tokens::new(" SELECT 1 WHERE a = any($2) AND b = $1;"));
+        assert_eq!((text.as_str(), arrays), ("SELECT 1 WHERE a =    ($2) AND b = $1", vec!["$2"]));
+    }
+
+    #[test]
+    fn parameters_of_an_insert_have_the_types_of_their_columns() {
+        let mut catalog = Catalog::new(|| 0);
+        catalog
+            .execute("CREATE STREAM s (a STRING, b BIGINT, c DOUBLE) WITH (KAFKA_TOPIC = 's', FORMAT = 'JSON')")
+            .unwrap();
+        let tokens = Tokens::new("INSERT INTO s (c, a, b) VALUES ($2, CONCAT('x', $3), $1)");
+        assert_eq!(insert_parameter_types(&catalog, tokens, 3), Some(vec![PgType::INT8, PgType::FLOAT8, PgType::TEXT]));
     }
 }

@@ -1,213 +1,469 @@
-//! Recognizes session-level Postgres statements, such as transactions, cursors and settings, by their keywords.
+//! The statements that exist only on the Postgres port: transactions, cursors and PostgreSQL's settings.
+//!
+//! A transaction block holds only settings and cursors. Statements that change anything else are rejected inside one.
 
-use pgwire::CopyFormat;
+use super::PostgresClient;
+use super::output::RowTarget;
+use super::query_execution::Rows;
+use crate::error::Error;
+use crate::routing::Tokens;
+use crate::settings::{Assignment, LIMIT_SETTINGS};
+use pgwire::{Column, Datum, PgType, Settings};
+use sql_planner::ScriptTokenKind;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A statement split into words. The original text is kept for extracting names and queries.
-pub(super) struct StatementWords<'a> {
-    text: &'a str,
-    /// The words in uppercase, split at whitespace and punctuation.
-    words: Vec<String>,
+/// Maximum number of savepoints in a transaction.
+const MAX_SAVEPOINTS: usize = 10_000;
+/// PostgreSQL truncates longer names, in bytes.
+const MAX_NAME_BYTES: usize = 63;
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum SessionStatement<'a> {
+    Begin {
+        tag: &'static str,
+        modes: TransactionModes,
+    },
+    SetTransaction {
+        is_session_default: bool,
+        modes: TransactionModes,
+    },
+    End {
+        commits: bool,
+    },
+    Savepoint(String),
+    Release(String),
+    RollbackTo(String),
+    Set(Assignment),
+    ResetAll,
+    DiscardAll,
+    Show(String),
+    /// `None` stands for all prepared statements.
+    Deallocate(Option<String>),
+    /// Succeeds because no session can listen.
+    Unlisten,
+    Declare {
+        cursor: String,
+        is_held: bool,
+        query: &'a str,
+    },
+    Fetch {
+        cursor: String,
+        count: usize,
+    },
+    /// `None` stands for all cursors.
+    Close(Option<String>),
+    /// `SELECT pg_sleep(seconds)`.
+    Sleep(Duration),
 }
 
-/// Normalizes an identifier: removes its quotes, or lowercases it if it is unquoted.
-fn normalize_identifier(text: &str) -> String {
-    let text = text.trim();
-    match text.strip_prefix('"').and_then(|text| text.strip_suffix('"')) {
-        Some(quoted) => quoted.replace("\"\"", "\""),
-        None => text.to_lowercase(),
-    }
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct TransactionModes {
+    is_read_only: Option<bool>,
+    /// Whether the isolation level is stricter than `READ COMMITTED`.
+    wants_snapshot: bool,
 }
 
-/// Parses a timeout in PostgreSQL's units; the default unit is milliseconds. Zero disables the timeout. Returns `None`
-/// for an invalid value.
-pub(super) fn parse_timeout(value: &str) -> Option<Duration> {
-    if value == "default" {
-        return Some(Duration::ZERO);
+impl<'a> SessionStatement<'a> {
+    /// Returns `None` for a statement that the session executes.
+    pub(super) fn parse(tokens: &Tokens<'a>) -> Result<Option<SessionStatement<'a>>, Error> {
+        if let Some(statement) = parse_sleep(tokens.clone()).or_else(|| parse_show(tokens.clone())) {
+            return Ok(Some(statement));
+        }
+        let (mut rest, is_quoted) =
+            (tokens.clone(), tokens.rest().get(1).is_some_and(|name| name.kind == ScriptTokenKind::Text));
+        let Some(first) = rest.advance().map(|token| token.text.to_uppercase()) else { return Ok(None) };
+        let name_or_all = |rest: &mut Tokens<'_>| if rest.eat("ALL") { Some(None) } else { rest.eat_name().map(Some) };
+        let statement = match first.as_str() {
+            "BEGIN" | "START" | "COMMIT" | "END" | "ROLLBACK" | "ABORT" => parse_transaction(&first, &mut rest),
+            "SAVEPOINT" => rest.eat_name().filter(|name| name.len() <= MAX_NAME_BYTES).map(SessionStatement::Savepoint),
+            "RELEASE" => parse_savepoint_name(&mut rest).map(SessionStatement::Release),
+            "RESET" if rest.eat("ALL") => Some(SessionStatement::ResetAll),
+            "SET" if rest.eat("TRANSACTION") => {
+                Some(SessionStatement::SetTransaction { is_session_default: false, modes: parse_modes(&mut rest) })
+            }
+            "SET" if rest.eat("SESSION CHARACTERISTICS AS TRANSACTION") => {
+                Some(SessionStatement::SetTransaction { is_session_default: true, modes: parse_modes(&mut rest) })
+            }
+            "SET" | "RESET" => match Assignment::parse(tokens) {
+                Some(assignment) => return Ok(Some(SessionStatement::Set(assignment))),
+                None if is_quoted => return Ok(None),
+                None => None,
+            },
+            "DISCARD" => rest.eat("ALL").then_some(SessionStatement::DiscardAll),
+            "DEALLOCATE" => {
+                rest.eat("PREPARE");
+                name_or_all(&mut rest).map(SessionStatement::Deallocate)
+            }
+            "UNLISTEN" => rest.advance().map(|_| SessionStatement::Unlisten),
+            "DECLARE" => parse_declare(&mut rest),
+            "FETCH" => parse_fetch(&mut rest),
+            "CLOSE" => name_or_all(&mut rest).map(SessionStatement::Close),
+            "LISTEN" | "NOTIFY" | "MOVE" | "PREPARE" | "EXECUTE" | "UPDATE" | "DELETE" | "TRUNCATE" | "GRANT"
+            | "REVOKE" => {
+                return Err(Error::query("0A000", format!("{first} is not supported")));
+            }
+            _ => return Ok(None),
+        };
+        let unsupported = || Error::query("0A000", format!("this form of {first} is not supported"));
+        statement.filter(|_| rest.is_at_end()).map(Some).ok_or_else(unsupported)
     }
-    let number = value.trim_end_matches(char::is_alphabetic);
-    let unit_seconds = match &value[number.len()..] {
-        "us" => 1e-6,
-        "" | "ms" => 1e-3,
-        "s" => 1.0,
-        "min" => 60.0,
-        "h" => 3_600.0,
-        "d" => 86_400.0,
-        _ => return None,
-    };
-    Duration::try_from_secs_f64(number.parse::<f64>().ok()? * unit_seconds).ok()
-}
 
-impl<'a> StatementWords<'a> {
-    pub(super) fn new(text: &'a str) -> StatementWords<'a> {
-        let text = text.trim().trim_end_matches(';').trim_end();
-        let words = text.split(|ch: char| ch.is_whitespace() || "(),;=".contains(ch));
-        let words = words.filter(|word| !word.is_empty()).map(str::to_uppercase).collect();
-        StatementWords { text, words }
-    }
-
-    fn word_at(&self, index: usize) -> &str {
-        self.words.get(index).map_or("", String::as_str)
-    }
-
-    /// Returns the command tag if this is a transaction or session control statement.
-    pub(super) fn session_command_tag(&self) -> Option<&'static str> {
-        Some(match (self.word_at(0), self.word_at(1)) {
-            ("BEGIN", _) => "BEGIN",
-            ("START", "TRANSACTION") => "START TRANSACTION",
-            ("COMMIT" | "END", _) => "COMMIT",
-            ("ROLLBACK" | "ABORT", _) => "ROLLBACK",
-            ("SAVEPOINT", _) => "SAVEPOINT",
-            ("RELEASE", _) => "RELEASE",
-            ("DISCARD", _) => "DISCARD ALL",
-            ("DEALLOCATE", "ALL") => "DEALLOCATE ALL",
-            ("DEALLOCATE", _) => "DEALLOCATE",
-            ("RESET", _) => "RESET",
-            ("UNLISTEN", _) => "UNLISTEN",
-            ("LISTEN", _) => "LISTEN",
-            // Treat `SET` as a Postgres session statement only if the name is unquoted. A `SET` with a quoted name sets
-            // a property of Thalweg's SQL engine.
-            ("SET", name) if !name.starts_with('\'') => "SET",
+    /// Returns the column of a statement that returns one value.
+    pub(super) fn result_column(&self) -> Option<Column> {
+        let (name, ty) = match self {
+            SessionStatement::Sleep(_) => ("pg_sleep", PgType::VOID),
+            SessionStatement::Show(name) => {
+                let spelling = ["TimeZone", "DateStyle", "IntervalStyle"]
+                    .into_iter()
+                    .find(|known| known.eq_ignore_ascii_case(name));
+                (spelling.unwrap_or(name.as_str()), PgType::TEXT)
+            }
             _ => return None,
-        })
+        };
+        Some(Column { name: name.to_owned(), ty })
     }
+}
 
-    /// Returns the value of `SET statement_timeout`, or `None` for another statement.
-    pub(super) fn parse_set_timeout(&self) -> Option<String> {
-        let at = self.words.iter().position(|word| word == "STATEMENT_TIMEOUT")?;
-        let value: String = self.words[at + 1..].iter().map(String::as_str).filter(|word| *word != "TO").collect();
-        Some(value.trim_matches('\'').to_lowercase())
-    }
+fn parse_sleep<'a>(mut tokens: Tokens<'_>) -> Option<SessionStatement<'a>> {
+    tokens.eat_any(&["SELECT pg_sleep (", "SELECT pg_catalog . pg_sleep ("]).then_some(())?;
+    let time = Duration::try_from_secs_f64(tokens.eat_kind(ScriptTokenKind::Number)?.parse().ok()?).ok()?;
+    (tokens.eat(")") && tokens.is_at_end()).then_some(SessionStatement::Sleep(time))
+}
 
-    /// Parses `DECLARE c CURSOR FOR ..` into the cursor name and the query.
-    pub(super) fn parse_declare(&self) -> Option<(String, &'a str)> {
-        let at = self.words.iter().position(|word| word == "FOR").filter(|_| self.word_at(0) == "DECLARE")?;
-        let name = self.text.split_whitespace().nth(1)?;
-        let mut rest = self.text;
-        for _ in 0..=at {
-            rest = rest.trim_start().split_once(char::is_whitespace)?.1;
+/// Parses the `SHOW` of one of PostgreSQL's settings. The session shows the others, and listings such as `SHOW STREAMS`.
+fn parse_show<'a>(mut tokens: Tokens<'_>) -> Option<SessionStatement<'a>> {
+    tokens.eat("SHOW").then_some(())?;
+    let name = match () {
+        () if tokens.eat("TRANSACTION ISOLATION LEVEL") => "transaction_isolation".to_owned(),
+        () if tokens.eat("TIME ZONE") => "timezone".to_owned(),
+        () => tokens.eat_name()?.to_lowercase(),
+    };
+    let is_known = Settings::default().get(&name).is_some() && !LIMIT_SETTINGS.contains(&name.as_str());
+    (is_known && tokens.is_at_end()).then_some(SessionStatement::Show(name))
+}
+
+fn parse_transaction<'a>(first: &str, tokens: &mut Tokens<'_>) -> Option<SessionStatement<'a>> {
+    tokens.eat_any(&["WORK", "TRANSACTION"]);
+    Some(match first {
+        "BEGIN" => SessionStatement::Begin { tag: "BEGIN", modes: parse_modes(tokens) },
+        "START" => SessionStatement::Begin { tag: "START TRANSACTION", modes: parse_modes(tokens) },
+        "ROLLBACK" if tokens.eat("TO") => SessionStatement::RollbackTo(parse_savepoint_name(tokens)?),
+        _ => SessionStatement::End { commits: matches!(first, "COMMIT" | "END") },
+    })
+}
+
+fn parse_savepoint_name(tokens: &mut Tokens<'_>) -> Option<String> {
+    tokens.eat("SAVEPOINT");
+    tokens.eat_name()
+}
+
+fn parse_modes(tokens: &mut Tokens<'_>) -> TransactionModes {
+    let mut modes = TransactionModes::default();
+    let defaults =
+        ["ISOLATION LEVEL READ COMMITTED", "ISOLATION LEVEL READ UNCOMMITTED", "NOT DEFERRABLE", "DEFERRABLE", ","];
+    loop {
+        if tokens.eat_any(&["ISOLATION LEVEL REPEATABLE READ", "ISOLATION LEVEL SERIALIZABLE"]) {
+            modes.wants_snapshot = true;
+        } else if tokens.eat("READ ONLY") {
+            modes.is_read_only = Some(true);
+        } else if tokens.eat("READ WRITE") {
+            modes.is_read_only = Some(false);
+        } else if !tokens.eat_any(&defaults) {
+            return modes;
         }
-        Some((normalize_identifier(name), rest.trim()))
     }
+}
 
-    /// Parses `FETCH FORWARD 10 FROM c` into the cursor name and the row count.
-    pub(super) fn parse_fetch(&self) -> Option<(String, usize)> {
-        if self.word_at(0) != "FETCH" {
-            return None;
+fn parse_declare<'a>(tokens: &mut Tokens<'a>) -> Option<SessionStatement<'a>> {
+    let cursor = tokens.eat_name()?;
+    while tokens.eat_any(&["NO SCROLL", "INSENSITIVE", "ASENSITIVE"]) {}
+    let is_held = tokens.eat("CURSOR WITH HOLD FOR");
+    if !(is_held || tokens.eat_any(&["CURSOR FOR", "CURSOR WITHOUT HOLD FOR"])) || !tokens.is_query() {
+        return None;
+    }
+    let query = tokens.text_of(tokens.rest());
+    while tokens.advance().is_some() {}
+    Some(SessionStatement::Declare { cursor, is_held, query })
+}
+
+/// Parses a `FETCH` that moves forward.
+fn parse_fetch<'a>(tokens: &mut Tokens<'_>) -> Option<SessionStatement<'a>> {
+    tokens.eat_any(&["FORWARD", "NEXT"]);
+    let count = match tokens.eat_kind(ScriptTokenKind::Number) {
+        Some(digits) => digits.parse::<usize>().ok().filter(|count| *count > 0)?,
+        None if tokens.eat("ALL") => usize::MAX,
+        None => 1,
+    };
+    tokens.eat_any(&["FROM", "IN"]);
+    Some(SessionStatement::Fetch { cursor: tokens.eat_name()?, count })
+}
+
+pub(super) fn cursor_not_found(name: &str) -> Error {
+    Error::query("34000", format!("cursor \"{name}\" does not exist"))
+}
+
+/// The values of all settings at one time.
+#[derive(Clone, Default)]
+pub(super) struct SavedSettings {
+    settings: Settings,
+    limits: [Option<String>; 2],
+}
+
+/// An open transaction block.
+pub(super) struct Transaction {
+    at_begin: SavedSettings,
+    savepoints: Vec<(String, SavedSettings)>,
+    /// The value that each setting had before `SET LOCAL` changed it.
+    before_local: BTreeMap<String, Option<String>>,
+}
+
+impl PostgresClient {
+    /// Runs a statement, sends its rows, and returns its command tag.
+    pub(super) async fn run_session_statement(
+        &mut self,
+        statement: SessionStatement<'_>,
+        with_columns: bool,
+    ) -> Result<String, Error> {
+        let column = statement.result_column();
+        if with_columns && column.is_some() {
+            self.wire.connection.send_row_description(column.as_slice());
         }
-        let name = self.text.split_whitespace().last()?;
-        let is_all = self.words.iter().any(|word| word == "ALL");
-        let count = self.words.iter().find_map(|word| word.parse().ok()).unwrap_or(1);
-        Some((normalize_identifier(name), if is_all { usize::MAX } else { count }))
-    }
-
-    /// Parses a `CLOSE` statement and returns the cursor name. Returns `Some(None)` for `CLOSE ALL`.
-    #[expect(clippy::option_option, reason = "the outer None is another statement; the inner None is all cursors")]
-    pub(super) fn parse_close(&self) -> Option<Option<String>> {
-        let name = self.text.split_whitespace().nth(1).filter(|_| self.word_at(0) == "CLOSE")?;
-        Some(if self.word_at(1) == "ALL" { None } else { Some(normalize_identifier(name)) })
-    }
-
-    /// Parses `COPY (..) TO STDOUT` into the query and the output format.
-    pub(super) fn parse_copy(&self) -> Option<(&'a str, CopyFormat)> {
-        let rest = self.text.get(4..)?.trim_start();
-        if self.word_at(0) != "COPY" || !rest.starts_with('(') {
-            return None;
-        }
-        let (mut depth, mut quote, mut end) = (0, None, None);
-        for (at, ch) in rest.char_indices() {
-            match (quote, ch) {
-                (Some(open), ch) if open == ch => quote = None,
-                (Some(_), _) => {}
-                (None, '\'' | '"') => quote = Some(ch),
-                (None, '(') => depth += 1,
-                (None, ')') => {
-                    depth -= 1;
-                    if depth == 0 {
-                        end = Some(at);
-                        break;
-                    }
+        let (tag, value) = match statement {
+            SessionStatement::Show(name) => ("SHOW", self.settings.get(&name).unwrap_or_default().to_owned()),
+            SessionStatement::Sleep(time) => {
+                let sleep = async {
+                    tokio::time::sleep(time).await;
+                    Ok::<_, Error>(String::new())
+                };
+                ("SELECT 1", self.session.deadline()?.run(sleep).await?)
+            }
+            SessionStatement::Declare { cursor, is_held, query } => {
+                let ((columns, source), mut rows) = (self.open_rows(query).await?, Vec::new());
+                self.write_rows(&columns, source, RowTarget::Cursor(&mut rows)).await?;
+                self.wire.connection.declare_cursor(&cursor, columns, rows, is_held)?;
+                return Ok("DECLARE CURSOR".to_owned());
+            }
+            SessionStatement::Fetch { cursor, count } => {
+                let columns = self.wire.connection.cursor_columns(&cursor).ok_or_else(|| cursor_not_found(&cursor))?;
+                if with_columns {
+                    self.wire.connection.send_row_description(&columns);
                 }
-                _ => {}
+                let rows = Rows::Ready(self.wire.connection.fetch_from_cursor(&cursor, count));
+                let count = self.write_rows(&columns, rows, RowTarget::Client).await?;
+                return Ok(format!("FETCH {count}"));
+            }
+            other => return self.change_session_state(other).map(str::to_owned),
+        };
+        self.wire.connection.buffer_row(&[Datum::text(value)], column.as_slice());
+        Ok(tag.to_owned())
+    }
+
+    fn change_session_state(&mut self, statement: SessionStatement<'_>) -> Result<&'static str, Error> {
+        match statement {
+            SessionStatement::Begin { tag, modes } => {
+                let at_begin = self.save_settings();
+                self.transaction.get_or_insert(Transaction {
+                    at_begin,
+                    savepoints: Vec::new(),
+                    before_local: BTreeMap::new(),
+                });
+                self.wire.connection.begin_transaction();
+                self.apply_modes(&modes, false).map(|()| tag)
+            }
+            SessionStatement::SetTransaction { is_session_default, modes } => {
+                self.apply_modes(&modes, is_session_default).map(|()| "SET")
+            }
+            SessionStatement::End { commits } => self.end_transaction(commits),
+            SessionStatement::Savepoint(name) => {
+                let saved = self.save_settings();
+                let savepoints = &mut self.open_transaction()?.savepoints;
+                if savepoints.len() == MAX_SAVEPOINTS {
+                    return Err(Error::query(
+                        "53400",
+                        format!("too many savepoints (limit: {MAX_SAVEPOINTS}); release some"),
+                    ));
+                }
+                savepoints.push((name, saved));
+                Ok("SAVEPOINT")
+            }
+            SessionStatement::Release(name) => self.release_savepoint(&name).map(|_| "RELEASE"),
+            SessionStatement::RollbackTo(name) => {
+                let saved = self.release_savepoint(&name)?;
+                self.open_transaction()?.savepoints.push((name, saved.clone()));
+                self.restore_settings(saved).map(|()| "ROLLBACK")
+            }
+            SessionStatement::Set(assignment) => self.assign(assignment),
+            SessionStatement::ResetAll => self.restore_settings(self.startup_settings.clone()).map(|()| "RESET"),
+            SessionStatement::DiscardAll => {
+                self.wire.connection.deallocate(None);
+                self.wire.connection.close_cursors(None);
+                self.session.catalog = self.session.catalog.with_session_settings(&self.startup_catalog);
+                self.restore_settings(self.startup_settings.clone()).map(|()| "DISCARD ALL")
+            }
+            SessionStatement::Deallocate(name) => match (self.wire.connection.deallocate(name.as_deref()), name) {
+                (false, Some(name)) => {
+                    Err(Error::query("26000", format!("prepared statement \"{name}\" does not exist")))
+                }
+                (_, Some(_)) => Ok("DEALLOCATE"),
+                (_, None) => Ok("DEALLOCATE ALL"),
+            },
+            SessionStatement::Close(Some(name)) if self.wire.connection.cursor_columns(&name).is_none() => {
+                Err(cursor_not_found(&name))
+            }
+            SessionStatement::Close(name) => {
+                self.wire.connection.close_cursors(name.as_deref());
+                Ok(if name.is_some() { "CLOSE CURSOR" } else { "CLOSE CURSOR ALL" })
+            }
+            SessionStatement::Unlisten => Ok("UNLISTEN"),
+            other => Err(Error::other(format!("internal error: {other:?} returns rows"))),
+        }
+    }
+
+    /// Applies transaction modes. Every transaction block is read-only, so that mode matters only as a default.
+    fn apply_modes(&mut self, modes: &TransactionModes, is_session_default: bool) -> Result<(), Error> {
+        if modes.wants_snapshot {
+            self.send_warnings(&[
+                "the isolation level is READ COMMITTED: each statement reads the latest records".to_owned()
+            ]);
+        }
+        match modes.is_read_only.filter(|_| is_session_default) {
+            Some(is_on) => self.set("default_transaction_read_only", Some(if is_on { "on" } else { "off" })),
+            None => Ok(()),
+        }
+    }
+
+    fn open_transaction(&mut self) -> Result<&mut Transaction, Error> {
+        self.transaction
+            .as_mut()
+            .ok_or_else(|| Error::query("25P01", "this statement can only be used in a transaction block"))
+    }
+
+    fn end_transaction(&mut self, commits: bool) -> Result<&'static str, Error> {
+        self.wire.connection.end_transaction();
+        match self.transaction.take() {
+            Some(transaction) if commits => {
+                transaction.before_local.iter().try_for_each(|(name, value)| self.set(name, value.as_deref()))?;
+            }
+            Some(transaction) => self.restore_settings(transaction.at_begin)?,
+            None => self.send_warnings(&["there is no transaction in progress".to_owned()]),
+        }
+        Ok(if commits { "COMMIT" } else { "ROLLBACK" })
+    }
+
+    /// Removes a savepoint and all later ones, and returns its settings.
+    fn release_savepoint(&mut self, name: &str) -> Result<SavedSettings, Error> {
+        let savepoints = &mut self.open_transaction()?.savepoints;
+        let at = savepoints.iter().rposition(|(known, _)| known == name);
+        let at = at.ok_or_else(|| Error::query("3B001", format!("savepoint \"{name}\" does not exist")))?;
+        savepoints.truncate(at + 1);
+        Ok(savepoints.remove(at).1)
+    }
+
+    fn assign(&mut self, Assignment { name, value, is_local }: Assignment) -> Result<&'static str, Error> {
+        let before = match LIMIT_SETTINGS.contains(&name.as_str()) {
+            true => self.session.catalog.setting_value(&name).map(str::to_owned),
+            false => self.settings.get(&name).map(str::to_owned),
+        };
+        if is_local {
+            self.open_transaction()?;
+        }
+        self.set(&name, value.as_deref())?;
+        if let Some(transaction) = &mut self.transaction {
+            if is_local {
+                transaction.before_local.entry(name).or_insert(before);
+            } else {
+                transaction.before_local.remove(&name);
             }
         }
-        let end = end?;
-        let options = rest[end..].to_uppercase();
-        let format = match () {
-            () if options.contains("BINARY") => CopyFormat::Binary,
-            () if options.contains("CSV") => CopyFormat::Csv,
-            () => CopyFormat::Text,
-        };
-        Some((rest[1..end].trim(), format))
+        Ok(if value.is_some() { "SET" } else { "RESET" })
     }
 
-    /// Parses the duration of `SELECT pg_sleep(5)`.
-    pub(super) fn parse_sleep(&self) -> Option<Duration> {
-        let is_sleep = self.word_at(0) == "SELECT" && self.word_at(1).ends_with("PG_SLEEP");
-        let seconds: f64 = self.word_at(2).parse().ok().filter(|_| is_sleep)?;
-        Duration::try_from_secs_f64(seconds).ok()
-    }
-
-    /// If the statement shows a Postgres setting, as in `SHOW timezone`, returns the setting's name and value. Returns
-    /// `None` for other statements, such as `SHOW STREAMS`.
-    pub(super) fn parse_show(&self) -> Option<(String, &'static str)> {
-        if self.word_at(0) != "SHOW" {
-            return None;
+    fn set(&mut self, name: &str, value: Option<&str>) -> Result<(), Error> {
+        if LIMIT_SETTINGS.contains(&name) {
+            self.session.set_limit(name, value)
+        } else {
+            Ok(self.settings.set(name, value)?)
         }
-        let name = self.words[1..].join(" ").to_lowercase();
-        let name = match name.as_str() {
-            "transaction isolation level" => "transaction_isolation",
-            "time zone" => "timezone",
-            other => other,
-        };
-        let value = pgwire::setting_value(name)?;
-        let setting = match name {
-            "timezone" => "TimeZone",
-            "datestyle" => "DateStyle",
-            "intervalstyle" => "IntervalStyle",
-            other => other,
-        };
-        Some((setting.to_owned(), value))
     }
 
-    pub(super) fn is_query(&self) -> bool {
-        matches!(self.word_at(0), "SELECT" | "WITH" | "VALUES" | "TABLE") || self.text.starts_with('(')
+    fn save_settings(&self) -> SavedSettings {
+        let limits = LIMIT_SETTINGS.map(|name| self.session.catalog.setting_value(name).map(str::to_owned));
+        SavedSettings { settings: self.settings.clone(), limits }
+    }
+
+    fn restore_settings(&mut self, SavedSettings { settings, limits }: SavedSettings) -> Result<(), Error> {
+        self.settings = settings;
+        LIMIT_SETTINGS
+            .into_iter()
+            .zip(limits)
+            .try_for_each(|(name, value)| self.session.set_limit(name, value.as_deref()))
+    }
+
+    /// Applies the settings in the client's startup message, including those in `options`, such as `-c name=value`.
+    pub(super) fn apply_startup_parameters(&mut self) -> Result<(), Error> {
+        // Drivers send these unasked, and learn the server's values from the ParameterStatus messages.
+        const NEGOTIATED: [&str; 4] = ["client_encoding", "datestyle", "extra_float_digits", "timezone"];
+        for (name, value) in self.wire.connection.startup_parameters().to_vec() {
+            match name.to_lowercase().as_str() {
+                "options" => {
+                    for option in value.split_whitespace().filter(|word| *word != "-c") {
+                        let option = option.strip_prefix("--").or(option.strip_prefix("-c")).unwrap_or(option);
+                        let invalid = || Error::query("42601", format!("invalid option {option}; use -c name=value"));
+                        let (name, value) = option.split_once('=').ok_or_else(invalid)?;
+                        self.set(&name.to_lowercase().replace('-', "_"), Some(value))?;
+                    }
+                }
+                "user" | "database" => {}
+                name if NEGOTIATED.contains(&name) || name.starts_with("_pq_.") => {}
+                name => self.set(name, Some(&value))?,
+            }
+        }
+        self.startup_settings = self.save_settings();
+        Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::StatementWords;
-    use pgwire::CopyFormat;
-    use std::time::Duration;
+    use super::{Duration, SessionStatement, Tokens};
 
-    #[test]
-    fn parses_cursor_copy_and_setting_statements() {
-        let declared =
-            StatementWords::new("DECLARE \"Big\" NO SCROLL CURSOR WITH HOLD FOR SELECT * FROM rides;").parse_declare();
-        assert_eq!(declared, Some(("Big".to_owned(), "SELECT * FROM rides")));
-        assert_eq!(StatementWords::new("FETCH FORWARD 100 FROM C").parse_fetch(), Some(("c".to_owned(), 100)));
-        assert_eq!(StatementWords::new("fetch 5 in \"C\"").parse_fetch(), Some(("C".to_owned(), 5)));
-        assert_eq!(StatementWords::new("CLOSE c").parse_close(), Some(Some("c".to_owned())));
-        let copied = StatementWords::new("COPY (SELECT ')' FROM (SELECT 1) a) TO STDOUT (FORMAT binary)").parse_copy();
-        assert_eq!(copied, Some(("SELECT ')' FROM (SELECT 1) a", CopyFormat::Binary)));
-        assert_eq!(StatementWords::new("SELECT pg_sleep(0.5)").parse_sleep(), Some(Duration::from_millis(500)));
-        assert_eq!(StatementWords::new("SHOW STREAMS").parse_show(), None);
-        assert_eq!(StatementWords::new("show time zone").parse_show(), Some(("TimeZone".to_owned(), "UTC")));
+    fn parse(text: &str) -> Result<Option<SessionStatement<'_>>, String> {
+        SessionStatement::parse(&Tokens::new(text)).map_err(|error| error.to_string())
     }
 
     #[test]
-    fn statement_timeout_is_parsed_with_postgres_units() {
-        let millis = |text| {
-            super::parse_timeout(&StatementWords::new(text).parse_set_timeout()?).map(|timeout| timeout.as_millis())
-        };
-        assert_eq!(millis("SET statement_timeout = '5s'"), Some(5_000));
-        assert_eq!(millis("SET statement_timeout = 250"), Some(250));
-        assert_eq!(millis("SET statement_timeout = '5min'"), Some(300_000));
-        assert_eq!(millis("SET statement_timeout = '1.5 h'"), Some(5_400_000));
-        assert_eq!(millis("SET LOCAL statement_timeout TO 0"), Some(0));
-        assert_eq!(millis("SET statement_timeout TO DEFAULT"), Some(0));
-        assert_eq!(millis("SET statement_timeout = '5 weeks'"), None);
-        assert_eq!(millis("SET statement_timeout = -1"), None);
+    fn parses_cursor_transaction_and_setting_statements() {
+        let declared =
+            SessionStatement::Declare { cursor: "Big".to_owned(), is_held: true, query: "SELECT * FROM rides" };
+        for (text, expected) in [
+            ("DECLARE \"Big\" NO SCROLL CURSOR WITH HOLD FOR SELECT * FROM rides;", Some(declared)),
+            ("FETCH FORWARD 100 FROM C", Some(SessionStatement::Fetch { cursor: "c".to_owned(), count: 100 })),
+            ("fetch 5 in \"C\"", Some(SessionStatement::Fetch { cursor: "C".to_owned(), count: 5 })),
+            ("CLOSE c", Some(SessionStatement::Close(Some("c".to_owned())))),
+            ("ROLLBACK TO SAVEPOINT a", Some(SessionStatement::RollbackTo("a".to_owned()))),
+            ("SELECT pg_sleep(0.5)", Some(SessionStatement::Sleep(Duration::from_millis(500)))),
+            ("show time zone", Some(SessionStatement::Show("timezone".to_owned()))),
+            ("SELECT pg_sleep(1), 2", None),
+            ("SHOW STREAMS", None),
+            ("SET 'auto.offset.reset' = 'latest'", None),
+            ("DROP TABLE t", None),
+        ] {
+            assert_eq!(parse(text), Ok(expected), "{text}");
+        }
+        assert!(parse("begin isolation level repeatable read read only").is_ok());
+    }
+
+    #[test]
+    fn statements_that_would_have_no_effect_are_rejected() {
+        for text in [
+            "LISTEN a",
+            "SET ROLE admin",
+            "FETCH BACKWARD 1 FROM c",
+            "DECLARE c BINARY CURSOR FOR SELECT 1",
+            "COMMIT AND CHAIN",
+        ] {
+            assert!(parse(text).is_err(), "{text}");
+        }
     }
 }

@@ -5,7 +5,6 @@ use crate::query_runner::{QueryState, dead_letter_topic, query_not_found};
 use crate::session::Session;
 use crate::shared_state::CommandResult;
 use crate::stored_state::StoredQuery;
-use client::Admin;
 use serde_json::{Map, Value as Json, json};
 use sql_planner::{ListingKind, Source, StatementOutcome, Type};
 use std::sync::Arc;
@@ -19,6 +18,17 @@ pub(super) fn command_entity(changed: &CommandResult, statement: &str) -> Json {
         "commandStatus": { "status": "SUCCESS", "message": changed.message, "queryId": changed.query },
         "commandSequenceNumber": changed.sequence_number,
         "warnings": [],
+    })
+}
+
+/// Returns the JSON response object for a statement whose result is a message.
+pub(super) fn status_entity(message: &str, warnings: &[String], statement: &str) -> Json {
+    let warnings: Vec<Json> = warnings.iter().map(|warning| json!({ "message": warning })).collect();
+    json!({
+        "@type": "currentStatus",
+        "commandStatus": { "status": "SUCCESS", "message": message },
+        "statementText": statement,
+        "warnings": warnings,
     })
 }
 
@@ -38,9 +48,7 @@ pub(super) async fn read_only_statement_entity(
             json!({ "@type": "queries", "queries": queries })
         }
         StatementOutcome::ExplainQuery(id) => explain_entity(session, &id).await?,
-        StatementOutcome::Done(text) => {
-            json!({ "@type": "currentStatus", "commandStatus": { "status": "SUCCESS", "message": text } })
-        }
+        StatementOutcome::Done(text) => return Ok(status_entity(&text, &[], statement)),
         _ => return Err(Error::other("this statement is not supported by the server")),
     };
     entity["statementText"] = json!(statement);
@@ -99,8 +107,8 @@ async fn explain_entity(session: &Session, id: &str) -> Result<Json, Error> {
 }
 
 async fn topics_entity(session: &Session) -> Result<Json, Error> {
-    let topics = Admin::new(session.client.clone()).list_topics().await?;
-    let listed = topics.iter().filter(|topic| !topic.internal).map(|topic| {
+    let topics = session.visible_topics().await?;
+    let listed = topics.iter().map(|topic| {
         let replicas: Vec<usize> = topic.partitions.iter().map(|partition| partition.replicas.len()).collect();
         json!({ "name": topic.name, "replicaInfo": replicas })
     });

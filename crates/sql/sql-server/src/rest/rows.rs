@@ -1,4 +1,4 @@
-//! Writes query results in the three formats that ksqlDB clients read.
+//! Writes query results in the three formats that ksqlDB clients read, and in the format of `/statement`.
 
 use super::{ERROR_CODE_SERVER_ERROR, JSON_CONTENT_TYPE};
 use crate::error::Error;
@@ -20,6 +20,22 @@ pub(super) enum RowOutputFormat {
     Array,
     /// An array of objects (`/query`).
     ObjectArray,
+    /// One JSON value per line, with a last line that confirms the end (`/statement`).
+    Statement { has_text_cells: bool },
+}
+
+impl RowOutputFormat {
+    fn is_line_based(self) -> bool {
+        matches!(self, RowOutputFormat::Lines | RowOutputFormat::Statement { .. })
+    }
+}
+
+/// The description of a result.
+pub(super) struct ResultHeader {
+    /// The `kind` field of `/statement`.
+    pub(super) kind: &'static str,
+    pub(super) columns: Vec<(String, Type)>,
+    pub(super) topics: Vec<String>,
 }
 
 type QueryStartSender = oneshot::Sender<Result<(), Error>>;
@@ -40,7 +56,7 @@ impl RowResponseWriter {
     /// writer's buffer.
     pub(super) fn new(
         output_format: RowOutputFormat,
-        columns: &[(String, Type)],
+        ResultHeader { kind, columns, topics }: &ResultHeader,
         id: Option<&str>,
     ) -> (RowResponseWriter, Response) {
         let (names, types): (Vec<&str>, Vec<String>) =
@@ -50,22 +66,25 @@ impl RowResponseWriter {
             RowOutputFormat::Lines | RowOutputFormat::Array => {
                 json!({ "queryId": id, "columnNames": names, "columnTypes": types })
             }
+            RowOutputFormat::Statement { .. } => {
+                json!({ "kind": kind, "queryId": id, "columnNames": names, "columnTypes": types, "topics": topics })
+            }
             RowOutputFormat::ObjectArray => {
                 json!({ "header": { "queryId": id.unwrap_or("query"), "schema": schema.join(", ") } })
             }
         };
         let (sender, body) = Body::streamed();
-        let content_type = if output_format == RowOutputFormat::Lines {
-            "application/vnd.ksqlapi.delimited.v1"
-        } else {
-            JSON_CONTENT_TYPE
+        let content_type = match output_format {
+            RowOutputFormat::Lines => "application/vnd.ksqlapi.delimited.v1",
+            RowOutputFormat::Statement { .. } => "application/x-ndjson",
+            RowOutputFormat::Array | RowOutputFormat::ObjectArray => JSON_CONTENT_TYPE,
         };
-        let open = if output_format == RowOutputFormat::Lines { "" } else { "[" };
+        let (open, close) = if output_format.is_line_based() { ("", "\n") } else { ("[", "") };
         let types = columns.iter().map(|(_, ty)| ty.clone()).collect();
         let rows = RowResponseWriter {
             output_format,
             types,
-            buffer: format!("{open}{head}"),
+            buffer: format!("{open}{head}{close}"),
             count: 0,
             sender,
             on_start: None,
@@ -83,37 +102,41 @@ impl RowResponseWriter {
         async move { to.closed().await }
     }
 
-    fn append_item(&mut self, text: &str) {
-        self.buffer.push_str(if self.output_format == RowOutputFormat::Lines { "\n" } else { ",\n" });
-        self.buffer.push_str(text);
+    pub(super) fn append_item(&mut self, text: &str) {
+        // End each line at once, so that a client does not wait for the next row to see the end of this one.
+        let (before, after) = if self.output_format.is_line_based() { ("", "\n") } else { (",\n", "") };
+        self.buffer.extend([before, text, after]);
     }
 
-    pub(super) fn push_row(&mut self, row: &[Value]) {
+    fn push_row(&mut self, row: &[Value]) {
         self.count += 1;
-        let cells: Vec<String> =
-            row.iter().zip(&self.types).map(|(value, ty)| sql_planner::to_readable_json(value, ty)).collect();
-        let cells = cells.join(",");
+        let has_text_cells = self.output_format == (RowOutputFormat::Statement { has_text_cells: true });
+        let cell = |(value, ty): (&Value, &Type)| match has_text_cells && !matches!(value, Value::Null) {
+            true => Json::from(sql_planner::to_text(value, ty)).to_string(),
+            false => sql_planner::to_readable_json(value, ty),
+        };
+        let cells = row.iter().zip(&self.types).map(cell).collect::<Vec<String>>().join(",");
         match self.output_format {
-            RowOutputFormat::Lines | RowOutputFormat::Array => self.append_item(&format!("[{cells}]")),
             RowOutputFormat::ObjectArray => self.append_item(&format!("{{\"row\":{{\"columns\":[{cells}]}}}}")),
+            _ => self.append_item(&format!("[{cells}]")),
         }
     }
 
     /// Ends the response, with an optional final message.
-    pub(super) async fn close_body(&mut self, last: Option<Json>) -> Result<(), Error> {
+    async fn close_body(&mut self, last: Option<Json>) -> Result<(), Error> {
         if let Some(last) = last {
             self.append_item(&last.to_string());
         }
-        self.buffer.push_str(if self.output_format == RowOutputFormat::Lines { "\n" } else { "]\n" });
+        self.buffer.push_str(if self.output_format.is_line_based() { "" } else { "]\n" });
         self.flush().await
     }
 
     /// Finishes the response according to the query's result. If the query failed before any output was sent, the error
     /// is passed to `on_start` so that the client gets an error response instead. If it failed later, the error is
-    /// appended to the response body.
+    /// appended to the response body. A successful result is an object with the field `warnings`.
     pub(super) async fn finish_with_result(
         &mut self,
-        result: Result<(), Error>,
+        result: Result<Json, Error>,
         limit_reached: bool,
     ) -> Result<(), Error> {
         let last = match result {
@@ -130,12 +153,29 @@ impl RowResponseWriter {
                     error_json
                 })
             }
-            Ok(()) if limit_reached && self.output_format == RowOutputFormat::ObjectArray => {
-                Some(json!({ "finalMessage": "Limit Reached" }))
-            }
-            Ok(()) => None,
+            Ok(summary) => self.last_item(summary, limit_reached),
         };
         self.close_body(last).await
+    }
+
+    /// Returns the item that follows the rows. ksqlDB's formats have one only if there is something to report.
+    fn last_item(&self, mut summary: Json, limit_reached: bool) -> Option<Json> {
+        let has_warnings = summary["warnings"].as_array().is_some_and(|warnings| !warnings.is_empty());
+        match self.output_format {
+            RowOutputFormat::Statement { .. } => {
+                summary["end"] = json!(true);
+                if summary["rowCount"].is_null() {
+                    summary["rowCount"] = json!(self.count);
+                }
+                Some(summary)
+            }
+            RowOutputFormat::ObjectArray if has_warnings => {
+                summary["finalMessage"] = json!(if limit_reached { "Limit Reached" } else { "Query Completed" });
+                Some(summary)
+            }
+            RowOutputFormat::ObjectArray => limit_reached.then(|| json!({ "finalMessage": "Limit Reached" })),
+            RowOutputFormat::Lines | RowOutputFormat::Array => has_warnings.then_some(summary),
+        }
     }
 }
 

@@ -85,7 +85,11 @@ pub(super) fn start_service_processes(node: &Node, log: &LogOptions) -> Result<V
         if non_empty_config_value(&config, "thalweg.sql.listen").is_none() {
             return Err(Failure::msg("thalweg.sql.postgres.listen (--postgres) needs thalweg.sql.listen (--sql)"));
         }
-        let settings = [("thalweg.sql.state.dir".to_owned(), create_sql_state_dir(&config)?)].into();
+        let names =
+            ["thalweg.sql.export.config.file", "thalweg.sql.spill.max.bytes", "thalweg.sql.statement.memory.max.bytes"];
+        let setting = |name: &str| Some((name.to_owned(), non_empty_config_value(&config, name)?.to_owned()));
+        let state_dir = ("thalweg.sql.state.dir".to_owned(), create_sql_state_dir(&config)?);
+        let settings = names.into_iter().filter_map(setting).chain([state_dir]).collect();
         specs.push(SQL_SERVER.process_spec(cli_common::sql::executable_path()?, &host, log, settings)?);
     }
     let supervisors: Vec<Supervisor> = specs.into_iter().map(supervise).collect::<Result<_, _>>()?;

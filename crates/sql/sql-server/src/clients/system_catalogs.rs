@@ -1,0 +1,175 @@
+//! Recognizes and runs the queries on PostgreSQL's system catalogs, which `pgwire` evaluates.
+
+use super::PostgresClient;
+use super::datums::pg_type_of;
+use crate::error::Error;
+use crate::routing::Tokens;
+use crate::settings::STATEMENT_TIMEOUT;
+use pgwire::{Catalog, Column, Datum, Query, Relation};
+use sql_batch::batch_name;
+use sql_planner::{ScriptToken, ScriptTokenKind, Source};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::oneshot;
+
+/// The system information functions and OID types whose names start with neither `pg_` nor `has_`.
+const SYSTEM_NAMES: [&str; 23] = [
+    "col_description",
+    "current_catalog",
+    "current_database",
+    "current_role",
+    "current_schema",
+    "current_schemas",
+    "current_setting",
+    "current_user",
+    "format_type",
+    "information_schema",
+    "obj_description",
+    "oid",
+    "parse_ident",
+    "regclass",
+    "regnamespace",
+    "regproc",
+    "regtype",
+    "session_user",
+    "set_config",
+    "to_regclass",
+    "to_regtype",
+    "user",
+    "version",
+];
+
+/// The stack size for which the nesting limits of the evaluator are chosen.
+const STACK_BYTES: usize = 8 << 20;
+
+fn name_of(token: &ScriptToken<'_>) -> Option<String> {
+    matches!(token.kind, ScriptTokenKind::Word | ScriptTokenKind::QuotedName).then(|| token.unquoted().to_lowercase())
+}
+
+/// Returns whether a query may use the system catalogs or system information functions.
+pub(super) fn mentions_system_names(tokens: &Tokens<'_>) -> bool {
+    let is_system =
+        |name: String| name.starts_with("pg_") || name.starts_with("has_") || SYSTEM_NAMES.contains(&name.as_str());
+    tokens.is_query() && tokens.rest().iter().filter_map(name_of).any(is_system)
+}
+
+/// Returns whether a query reads a table of the system catalogs.
+fn reads_system_table(tokens: &Tokens<'_>) -> bool {
+    tokens.rest().windows(2).any(|pair| {
+        let follows_from = ["FROM", "JOIN", ",", "."].iter().any(|word| pair[0].is(word));
+        follows_from
+            && name_of(&pair[1]).is_some_and(|name| name == "information_schema" || pgwire::is_system_table(&name))
+    })
+}
+
+/// Identifies the declarations from which the cached Postgres catalog was built.
+#[derive(PartialEq)]
+pub(super) enum CatalogVersion {
+    /// The version number of the stream and table declarations that the session got from the SQL engine.
+    Engine(u64),
+    /// The `CREATE` statements of the session's streams and tables. They serve as the version when this process does
+    /// not run a SQL engine.
+    Local(Vec<String>),
+}
+
+/// Stops the evaluator's thread when the statement is canceled or its client disconnects.
+struct CancelOnDrop(Arc<AtomicBool>);
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+impl PostgresClient {
+    /// Returns the Postgres catalog for the current declarations.
+    pub(super) async fn catalog(&mut self) -> Arc<Catalog> {
+        self.session.refresh_catalog().await;
+        let declared = match self.session.catalog_version() {
+            Some(version) => CatalogVersion::Engine(version),
+            None => CatalogVersion::Local(
+                self.session.catalog.sources().map(|source| source.to_create_statement()).collect(),
+            ),
+        };
+        if let Some((known, catalog)) = &self.catalog
+            && *known == declared
+        {
+            return Arc::clone(catalog);
+        }
+        let views = self.session.queries().await;
+        let relation = |source: &Arc<Source>| {
+            let view = views.iter().find(|(query, _)| query.into == source.name);
+            let columns =
+                source.fields().map(|(name, ty, _)| (batch_name(name), pg_type_of(&sql_batch::arrow_type(ty))));
+            Relation {
+                name: batch_name(&source.name),
+                columns: columns.collect(),
+                // Report no primary key for a windowed table, because its record key includes the window, which is not
+                // one of the table's columns.
+                keys: match source.is_table && source.windowing().is_none() {
+                    true => source.fields().filter(|(.., is_key)| *is_key).count(),
+                    false => 0,
+                },
+                view: view.map(|(query, _)| query.statement.clone()),
+            }
+        };
+        let relations = self.session.catalog.sources().map(relation).collect();
+        let version = format!("PostgreSQL {} (Thalweg {})", pgwire::SERVER_VERSION, env!("CARGO_PKG_VERSION"));
+        let catalog = Arc::new(Catalog::new(relations, "thalweg", &version));
+        self.catalog = Some((declared, Arc::clone(&catalog)));
+        catalog
+    }
+
+    /// Returns the result columns of a query on the system catalogs, or `None` if the session must run the statement.
+    pub(super) async fn system_query_columns(&mut self, text: &str) -> Result<Option<Vec<Column>>, Error> {
+        let tokens = Tokens::new(text);
+        if !mentions_system_names(&tokens) {
+            return Ok(None);
+        }
+        let catalog = self.catalog().await;
+        match Query::new(text, &catalog) {
+            Ok(query) => Ok(Some(query.columns().into_iter().map(|(name, ty)| Column { name, ty }).collect())),
+            Err(error) if reads_system_table(&tokens) => Err(error.into()),
+            // The name belongs to a user's column or table, or the query needs the functions of bounded queries.
+            Err(_) => Ok(None),
+        }
+    }
+
+    /// Runs a query on the system catalogs. It gets a thread of its own, so that it cannot block other sessions.
+    pub(super) async fn run_system_query(&mut self, text: &str) -> Result<Vec<Vec<Datum>>, Error> {
+        let (catalog, text, mut settings) = (self.catalog().await, text.to_owned(), self.settings.clone());
+        settings.report_statement_timeout(self.session.limit_value(STATEMENT_TIMEOUT));
+        let (guard, (result_tx, result_rx)) = (CancelOnDrop(Arc::default()), oneshot::channel());
+        let is_canceled = Arc::clone(&guard.0);
+        let evaluate = move || {
+            let rows = Query::new(&text, &catalog).and_then(|query| query.run(&catalog, &mut settings, &is_canceled));
+            // Sending fails only if the statement was canceled.
+            drop(result_tx.send(rows.map(|rows| (rows, settings))));
+        };
+        let thread = std::thread::Builder::new().name("pg-catalog".to_owned()).stack_size(STACK_BYTES);
+        thread.spawn(evaluate).map_err(|error| Error::query("53000", format!("failed to start a thread: {error}")))?;
+        let result = async { result_rx.await.map_err(|_| Error::query("XX000", "internal error in a catalog query")) };
+        let (rows, settings) = self.session.deadline()?.run(result).await??;
+        self.settings = settings;
+        Ok(rows)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Tokens, mentions_system_names, reads_system_table};
+
+    #[test]
+    fn system_names_are_found_outside_strings() {
+        for (text, expected) in [
+            ("SELECT * FROM \"rides\" WHERE area = 'pg_class'", (false, false)),
+            ("select pg_catalog.version()", (true, false)),
+            ("SELECT pg_type FROM rides", (true, false)),
+            ("SELECT 1 FROM rides JOIN pg_catalog.pg_class ON true", (true, true)),
+            ("SELECT * FROM information_schema.tables", (true, true)),
+        ] {
+            let tokens = Tokens::new(text);
+            assert_eq!((mentions_system_names(&tokens), reads_system_table(&tokens)), expected, "{text}");
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! Parses `COPY .. TO`.
+
+use crate::error::Error;
+use crate::routing::Tokens;
+use sql_batch::FileFormat;
+use sql_planner::ScriptTokenKind;
+
+/// The value of the `FORMAT` option.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OutputFormat {
+    Parquet,
+    Csv,
+    Json,
+    /// PostgreSQL's text format.
+    Text,
+    /// PostgreSQL's binary format.
+    Binary,
+}
+
+impl OutputFormat {
+    fn from_name(name: &str) -> Option<OutputFormat> {
+        Some(match name.to_lowercase().as_str() {
+            "parquet" => OutputFormat::Parquet,
+            "csv" => OutputFormat::Csv,
+            "json" => OutputFormat::Json,
+            "text" => OutputFormat::Text,
+            "binary" => OutputFormat::Binary,
+            _ => return None,
+        })
+    }
+}
+
+/// A `COPY .. TO` statement.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct CopyStatement {
+    pub(crate) query: String,
+    /// The name of the object in the export store, or `None` for `STDOUT`.
+    pub(crate) object: Option<String>,
+    pub(crate) format: Option<OutputFormat>,
+    pub(crate) has_header: bool,
+    pub(crate) delimiter: Option<u8>,
+    pub(crate) overwrites: bool,
+}
+
+fn syntax_error(problem: &str) -> Error {
+    let form = "COPY (query) TO STDOUT | 'name' (FORMAT parquet | csv | json, HEADER, DELIMITER ',', OVERWRITE)";
+    Error::query("42601", format!("invalid COPY statement: {problem}. The supported form is {form}"))
+}
+
+impl CopyStatement {
+    /// Parses a statement that starts with `COPY`.
+    pub(crate) fn parse(tokens: &Tokens<'_>) -> Result<CopyStatement, Error> {
+        let mut tokens = tokens.clone();
+        tokens.eat("COPY");
+        let query =
+            parse_source(&mut tokens).ok_or_else(|| syntax_error("expected a query in parentheses, or a name"))?;
+        if !tokens.eat("TO") {
+            return Err(syntax_error("expected TO; use INSERT to write rows"));
+        }
+        let mut copy = CopyStatement { query, ..CopyStatement::default() };
+        if !tokens.eat("STDOUT") {
+            tokens.eat("STORE");
+            let name = tokens.eat_kind(ScriptTokenKind::Text);
+            copy.object = Some(name.ok_or_else(|| syntax_error("expected STDOUT or a name in single quotes"))?);
+        }
+        tokens.eat("WITH");
+        let mut options = tokens.eat_parenthesized().map(Tokens::new).unwrap_or_else(|| {
+            // PostgreSQL's older syntax has no parentheses.
+            std::mem::replace(&mut tokens, Tokens::new(""))
+        });
+        while let Some(option) = options.advance() {
+            copy.parse_option(option.text, &mut options)?;
+            options.eat(",");
+        }
+        let extension = copy.object.as_deref().and_then(|name| name.rsplit_once('.'));
+        copy.format = copy.format.or(extension.and_then(|(_, extension)| OutputFormat::from_name(extension)));
+        let query = Tokens::new(&copy.query);
+        let problem = match () {
+            () if !tokens.is_at_end() => "unexpected text after the options",
+            () if !query.is_query() || !query.is_bounded_query() => "the query must be a SELECT that ends",
+            () if copy.object.is_some() && copy.format.is_none() => "the name has no known extension, so add FORMAT",
+            () if copy.overwrites && copy.object.is_none() => "OVERWRITE does not apply to STDOUT",
+            () if (copy.has_header || copy.delimiter.is_some()) && copy.format != Some(OutputFormat::Csv) => {
+                "HEADER and DELIMITER require FORMAT csv"
+            }
+            () => return Ok(copy),
+        };
+        Err(syntax_error(problem))
+    }
+
+    fn parse_option(&mut self, name: &str, tokens: &mut Tokens<'_>) -> Result<(), Error> {
+        let flag = |tokens: &mut Tokens<'_>| tokens.eat_any(&["TRUE", "ON"]) || !tokens.eat_any(&["FALSE", "OFF"]);
+        match name.to_uppercase().as_str() {
+            "FORMAT" => {
+                let format = tokens.advance().and_then(|token| OutputFormat::from_name(&token.unquoted()));
+                self.format = Some(format.ok_or_else(|| syntax_error("unknown FORMAT"))?);
+            }
+            "CSV" | "BINARY" => self.format = OutputFormat::from_name(name),
+            "HEADER" => self.has_header = flag(tokens),
+            "OVERWRITE" => self.overwrites = flag(tokens),
+            "DELIMITER" => {
+                tokens.eat("AS");
+                self.delimiter = match tokens.advance().map(|token| token.unquoted()).unwrap_or_default().as_bytes() {
+                    br"E'\t'" | br"e'\t'" => Some(b'\t'),
+                    [byte] if !b"\"\r\n".contains(byte) => Some(*byte),
+                    _ => {
+                        return Err(syntax_error(
+                            "DELIMITER must be one ASCII character other than a quote or a line break",
+                        ));
+                    }
+                };
+            }
+            _ => return Err(syntax_error(&format!("the option {name} is not supported"))),
+        }
+        Ok(())
+    }
+
+    /// Returns the format of the file. The default is CSV.
+    pub(crate) fn file_format(&self) -> Result<FileFormat, Error> {
+        match self.format.unwrap_or(OutputFormat::Csv) {
+            OutputFormat::Parquet => Ok(FileFormat::Parquet),
+            OutputFormat::Json => Ok(FileFormat::Json),
+            OutputFormat::Csv => {
+                Ok(FileFormat::Csv { header: self.has_header, delimiter: self.delimiter.unwrap_or(b',') })
+            }
+            OutputFormat::Text | OutputFormat::Binary => Err(Error::query(
+                "0A000",
+                "the formats text and binary are available only with STDOUT on the Postgres port; use parquet, csv or json",
+            )),
+        }
+    }
+}
+
+/// Parses `(query)` or `name [(columns)]`, and returns it as a query.
+fn parse_source(tokens: &mut Tokens<'_>) -> Option<String> {
+    if let Some(query) = tokens.eat_parenthesized() {
+        return Some(query.to_owned());
+    }
+    let mut name = String::new();
+    while name.is_empty() || tokens.eat(".") {
+        let part =
+            tokens.advance().filter(|part| matches!(part.kind, ScriptTokenKind::Word | ScriptTokenKind::QuotedName))?;
+        name = format!("{name}.{}", part.text);
+    }
+    Some(format!("SELECT {} FROM {}", tokens.eat_parenthesized().unwrap_or("*"), &name[1..]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{CopyStatement, OutputFormat, Tokens};
+
+    fn parse(text: &str) -> Option<CopyStatement> {
+        CopyStatement::parse(&Tokens::new(text)).ok()
+    }
+
+    #[test]
+    fn both_option_syntaxes_are_parsed() {
+        let copy = parse("COPY (SELECT ')' FROM (SELECT 1) a -- )\n) TO STDOUT (FORMAT \"binary\");").unwrap();
+        assert_eq!((copy.query.as_str(), copy.format), ("SELECT ')' FROM (SELECT 1) a", Some(OutputFormat::Binary)));
+        let copy = parse("copy public.t (a, b) to stdout with csv header delimiter as ';'").unwrap();
+        assert_eq!(
+            (copy.query.as_str(), copy.has_header, copy.delimiter),
+            ("SELECT a, b FROM public.t", true, Some(b';'))
+        );
+        let copy = parse("COPY t TO STORE 'a/b.parquet' (OVERWRITE)").unwrap();
+        assert_eq!(
+            (copy.object.as_deref(), copy.format, copy.overwrites),
+            (Some("a/b.parquet"), Some(OutputFormat::Parquet), true)
+        );
+    }
+
+    #[test]
+    fn unsupported_forms_are_rejected() {
+        for text in [
+            "COPY t FROM STDIN",
+            "COPY t TO PROGRAM 'ls'",
+            "COPY t TO 'name'",
+            "COPY t TO STDOUT (FORMAT csv, NULL 'x')",
+            "COPY t TO STDOUT (FORMAT json, HEADER)",
+            "COPY t TO STDOUT (FORMAT csv) WHERE a = 1",
+            "COPY (SELECT * FROM t EMIT CHANGES) TO STDOUT",
+            "COPY (DROP TABLE t) TO STDOUT",
+        ] {
+            assert_eq!(parse(text), None, "{text}");
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! `POST /statement`: runs one statement of any kind, and the task that streams a result for any endpoint.
+
+use super::rows::{ResultHeader, RowOutputFormat, RowResponseWriter};
+use super::{RestCaller, RestError, SqlRestServer, StatementRequestBody};
+use crate::error::Error;
+use crate::query_feed::RowSink;
+use crate::session::{Session, StatementResult};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use http_server::Response;
+use serde_json::{Value as Json, json};
+use sql_planner::{Type, Value};
+use std::rc::Rc;
+use tokio::sync::oneshot;
+
+impl SqlRestServer {
+    /// Handles `POST /statement`.
+    pub(super) async fn execute_one(self: Rc<Self>, caller: RestCaller, body: &[u8]) -> Result<Response, RestError> {
+        let request = StatementRequestBody::parse(body)?;
+        let mut session = self.session(&caller);
+        request.apply_to_session(&mut session);
+        let to_rest_error = |error: Error| RestError::for_statement(&error, &request.statement, Vec::new());
+        let result = session.execute(&request.statement).await.map_err(to_rest_error)?;
+        let format = RowOutputFormat::Statement { has_text_cells: request.has_text_cells };
+        self.stream_result(&caller, session, result, format).await.map_err(to_rest_error)
+    }
+
+    /// Starts a task that streams a result until it ends or the client disconnects. Returns the HTTP response as soon as
+    /// streaming has started, without waiting for the query to finish.
+    pub(super) async fn stream_result(
+        self: Rc<Self>,
+        (user, _): &RestCaller,
+        session: Session,
+        result: StatementResult,
+        format: RowOutputFormat,
+    ) -> Result<Response, Error> {
+        let query = if let StatementResult::Rows(query) = &result { Some(query) } else { None };
+        let (principal, limit) = (user.to_string(), query.and_then(|query| query.continuous_limit()));
+        let id = query.is_some_and(|query| query.is_continuous()).then(|| {
+            self.queries.set(self.queries.get() + 1);
+            format!("transient_{}", self.queries.get())
+        });
+        let (mut rows, response) = RowResponseWriter::new(format, &result_header(&result), id.as_deref());
+        let (started_tx, started_rx) = oneshot::channel();
+        rows.notify_on_start(started_tx);
+        let (close, closed) = oneshot::channel::<()>();
+        if let Some(id) = &id {
+            // Send the result header immediately, because a push query may not produce its first row for a long time.
+            rows.flush().await?;
+            self.push_queries.borrow_mut().insert((principal.clone(), id.clone()), close);
+        }
+        tokio::task::spawn_local(async move {
+            let disconnected = rows.wait_for_disconnect();
+            let summary = tokio::select! {
+                summary = write_result(&session, result, &mut rows) => summary,
+                () = disconnected => Err(Error::Disconnected),
+                _ = closed, if id.is_some() => Ok(json!({ "warnings": [] })),
+            };
+            let limit_reached = limit.is_some_and(|limit| rows.row_count() >= limit);
+            if let Err(error) = rows.finish_with_result(summary, limit_reached).await {
+                tracing::debug!(%error, "the client disconnected before the query response was complete");
+            }
+            if let Some(id) = id {
+                self.push_queries.borrow_mut().remove(&(principal, id));
+            }
+        });
+        match started_rx.await {
+            Ok(Err(error)) => Err(error),
+            Ok(Ok(())) | Err(_) => Ok(response),
+        }
+    }
+}
+
+fn result_header(result: &StatementResult) -> ResultHeader {
+    let (kind, columns, topics) = match result {
+        StatementResult::Rows(query) => ("rows", query.columns(), query.topics()),
+        StatementResult::Listing { columns, .. } => {
+            ("listing", columns.iter().map(|name| (name.clone(), Type::String)).collect(), Vec::new())
+        }
+        StatementResult::Copy(_) => ("copy", Vec::new(), Vec::new()),
+        StatementResult::Done { .. } | StatementResult::Local(_) => ("done", Vec::new(), Vec::new()),
+    };
+    ResultHeader { kind, columns, topics }
+}
+
+/// Writes the rows or the file of a result, and returns the fields of the response's last line.
+async fn write_result(session: &Session, result: StatementResult, to: &mut RowResponseWriter) -> Result<Json, Error> {
+    match result {
+        StatementResult::Rows(query) => {
+            let warnings = query.run(to).await?;
+            Ok(json!({ "warnings": warnings }))
+        }
+        StatementResult::Listing { rows, .. } => {
+            for row in rows {
+                to.push(&row.into_iter().map(|cell| Value::Text(cell.into())).collect::<Vec<Value>>())?;
+            }
+            Ok(json!({ "warnings": [] }))
+        }
+        StatementResult::Copy(mut output) => {
+            while let Some(chunk) = output.next_chunk().await? {
+                // Keep the lines short, because a client buffers a whole line.
+                for part in chunk.chunks(48 << 10) {
+                    to.append_item(&json!({ "data": STANDARD.encode(part) }).to_string());
+                    to.flush().await?;
+                }
+            }
+            Ok(json!({ "warnings": output.warnings(), "rowCount": output.row_count() }))
+        }
+        StatementResult::Done { message, warnings, .. } => Ok(json!({
+            "warnings": warnings,
+            "message": message,
+            "properties": session.catalog.settings(),
+            "sessionVariables": session.catalog.variables(),
+        })),
+        StatementResult::Local(_) => Err(Error::other("this statement is not supported by the server")),
+    }
+}

@@ -1,0 +1,253 @@
+//! Routes a statement to the engine that runs it, and completes it.
+
+use super::query::{ContinuousQuery, CopyOut, Query};
+use super::{Session, infer_stream};
+use crate::copy::CopyStatement;
+use crate::error::Error;
+use crate::query_runner::query_not_found;
+use crate::routing::Tokens;
+use crate::settings::{Assignment, Deadline, LIMIT_SETTINGS};
+use authorizer::{Operation, Resource};
+use sql_batch::{BoundedQuery, KafkaTopicReader, StatementContext};
+use sql_planner::{Catalog, StatementOutcome, TransientQuery};
+use std::sync::Arc;
+
+/// The result of [`Session::execute`].
+pub enum StatementResult {
+    /// The statement has completed and returns no rows.
+    Done {
+        /// PostgreSQL's command tag, such as `CREATE TABLE`.
+        tag: String,
+        /// A status message for the user, which may be empty.
+        message: String,
+        /// Warnings, such as the number of unreadable records that an export skipped.
+        warnings: Vec<String>,
+    },
+    /// The result of `SHOW` or `DESCRIBE`.
+    Listing {
+        /// The column names.
+        columns: Vec<String>,
+        /// The rows.
+        rows: Vec<Vec<String>>,
+    },
+    /// A query, an `EXPLAIN` or a `PRINT`, which the caller runs.
+    Rows(Query),
+    /// A `COPY .. TO STDOUT`, whose output the caller reads.
+    Copy(CopyOut),
+    /// An action on topics or persistent queries that the caller must take. Only a standalone session returns this.
+    Local(StatementOutcome),
+}
+
+impl StatementResult {
+    fn done(tag: impl Into<String>, message: String) -> StatementResult {
+        StatementResult::Done { tag: tag.into(), message, warnings: Vec::new() }
+    }
+
+    fn listing(columns: &[&str], rows: Vec<Vec<String>>) -> StatementResult {
+        StatementResult::Listing { columns: columns.iter().map(|name| (*name).to_owned()).collect(), rows }
+    }
+}
+
+/// A statement that has been routed. It has not changed anything outside the session yet.
+pub(crate) enum PlannedStatement {
+    Rows(Query),
+    Copy(CopyStatement),
+    /// A change of the cluster's SQL state, which must be submitted to the engine.
+    Change,
+    /// `SHOW` of a limit, with its name and value.
+    Setting(&'static str, String),
+    Other(StatementOutcome),
+}
+
+impl Session {
+    /// Executes one statement of any kind. A query is planned and authorized, and is returned for the caller to run.
+    ///
+    /// If the statement reads from a name that is not a declared stream or table but is the name of a topic, the columns
+    /// are inferred from the topic's records.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the statement is rejected, the user lacks a permission, or a request to the cluster fails.
+    pub async fn execute(&mut self, statement: &str) -> Result<StatementResult, Error> {
+        let tag = Tokens::new(&self.catalog.substitute_variables(statement)?).command_tag();
+        Ok(match self.plan(statement).await? {
+            PlannedStatement::Rows(query) => StatementResult::Rows(query),
+            PlannedStatement::Copy(copy) => self.copy(&copy).await?,
+            PlannedStatement::Change => StatementResult::done(tag, self.submit_command(statement).await?.message),
+            PlannedStatement::Setting(name, value) => StatementResult::listing(&[name], vec![vec![value]]),
+            PlannedStatement::Other(outcome) => self.complete(outcome, tag).await?,
+        })
+    }
+
+    pub(crate) async fn plan(&mut self, statement: &str) -> Result<PlannedStatement, Error> {
+        let text = self.catalog.substitute_variables(statement)?;
+        let tokens = Tokens::new(&text);
+        if tokens.contains(";") {
+            return Err(Error::query("42601", "the request contains several statements; send one at a time"));
+        }
+        if let Some(planned) = self.plan_limit_statement(&tokens)? {
+            return Ok(planned);
+        }
+        self.refresh_catalog().await;
+        if tokens.next_is_any(&["COPY"]) {
+            return CopyStatement::parse(&tokens).map(PlannedStatement::Copy);
+        }
+        if tokens.is_bounded_query() {
+            return self.bounded_query(&text, self.deadline()?).await.map(PlannedStatement::Rows);
+        }
+        if self.engine.is_some() && sql_planner::is_change(&text) {
+            return Ok(PlannedStatement::Change);
+        }
+        let query = match self.execute_in_catalog(statement).await? {
+            StatementOutcome::RunTransientQuery(plan) => self.continuous_query(plan, &self.catalog)?,
+            StatementOutcome::Print { topic, from_beginning, limit } => {
+                self.plan_print(&topic, from_beginning, limit).await?
+            }
+            StatementOutcome::Done(plan) if tokens.next_is_any(&["EXPLAIN"]) => Query::from_plan_text(&plan)?,
+            outcome => return Ok(PlannedStatement::Other(outcome)),
+        };
+        Ok(PlannedStatement::Rows(query))
+    }
+
+    /// Handles `SET`, `RESET` and `SHOW` of the settings that limit a statement.
+    fn plan_limit_statement(&mut self, tokens: &Tokens<'_>) -> Result<Option<PlannedStatement>, Error> {
+        if let [show, name] = tokens.rest()
+            && show.is("SHOW")
+            && let Some(name) = LIMIT_SETTINGS.into_iter().find(|known| name.is(known))
+        {
+            return Ok(Some(PlannedStatement::Setting(name, self.limit_value(name))));
+        }
+        let assignment = Assignment::parse(tokens).filter(|one| LIMIT_SETTINGS.contains(&one.name.as_str()));
+        let Some(Assignment { name, value, is_local }) = assignment else { return Ok(None) };
+        if is_local {
+            return Err(Error::query("25P01", "SET LOCAL needs a transaction on the Postgres port; remove LOCAL"));
+        }
+        self.set_limit(&name, value.as_deref())?;
+        Ok(Some(PlannedStatement::Other(StatementOutcome::Done(format!("{name} is {}", self.limit_value(&name))))))
+    }
+
+    async fn execute_in_catalog(&mut self, statement: &str) -> Result<StatementOutcome, Error> {
+        loop {
+            let error = match self.catalog.execute(statement) {
+                Ok(outcome) => return Ok(outcome),
+                Err(error) => error,
+            };
+            let Some(name) = &error.missing_source_name else { return Err(error.into()) };
+            if let Some(engine) = &mut self.engine {
+                // The inferred stream is not one of the cluster's objects, so the next statement must not see it.
+                engine.cached_state = None;
+            }
+            if !infer_stream(&mut self.catalog, &self.client, self.permissions.as_ref(), name).await? {
+                return Err(error.into());
+            }
+        }
+    }
+
+    async fn bounded_query(&mut self, text: &str, deadline: Deadline) -> Result<Query, Error> {
+        // Reject an invalid limit whichever path serves the query.
+        self.memory_limit_bytes()?;
+        if let Some(query) = deadline.run(self.try_key_lookup(text)).await? {
+            return Ok(query);
+        }
+        Ok(Query::bounded(deadline.run(self.plan_bounded(text, deadline)).await?, deadline))
+    }
+
+    /// Plans a query on DataFusion, and checks that the user may read its topics. Streams that are inferred for it exist
+    /// only for this statement.
+    pub(crate) async fn plan_bounded(&self, text: &str, deadline: Deadline) -> Result<BoundedQuery, Error> {
+        let mut catalog = self.catalog.clone();
+        loop {
+            let context = StatementContext {
+                sources: catalog.sources().cloned().collect(),
+                reader: Arc::new(KafkaTopicReader::new(self.client.clone(), self.timeouts.stall_timeout)),
+                memory_limit_bytes: self.memory_limit_bytes()?,
+                timeout: deadline.remaining(),
+                user: self.user_name.clone(),
+            };
+            let error = match self.bounded.engine.plan(text, context).await {
+                Ok(query) => return self.require_read(&query.topics()).map(|()| query),
+                Err(error) => error,
+            };
+            let Some(name) = error.missing_table.as_deref().filter(|name| catalog.source(name).is_none()) else {
+                return Err(error.into());
+            };
+            if !infer_stream(&mut catalog, &self.client, self.permissions.as_ref(), name).await? {
+                return Err(error.into());
+            }
+        }
+    }
+
+    /// Authorizes a continuous query. `catalog` supplies its properties.
+    pub(super) fn continuous_query(&self, plan: Arc<TransientQuery>, catalog: &Catalog) -> Result<Query, Error> {
+        self.require_read(&plan.topics())?;
+        let starts_late = catalog.setting_value("auto.offset.reset") == Some("latest");
+        let query = ContinuousQuery { plan, client: self.client.clone(), timeouts: self.timeouts, starts_late };
+        Ok(Query::continuous(query, self.deadline()?))
+    }
+
+    /// Takes the action that the planner asked for.
+    async fn complete(&self, outcome: StatementOutcome, tag: String) -> Result<StatementResult, Error> {
+        Ok(match outcome {
+            StatementOutcome::Done(text) if tag == "DESCRIBE" => {
+                StatementResult::listing(&["Description"], vec![vec![text]])
+            }
+            StatementOutcome::Done(message) => StatementResult::done(tag, message),
+            StatementOutcome::Table { columns, rows, .. } => StatementResult::listing(&columns, rows),
+            StatementOutcome::Insert(record) => {
+                self.insert(record).await?;
+                StatementResult::done("INSERT 0 1", String::new())
+            }
+            StatementOutcome::Topics => {
+                let topics = self.visible_topics().await?.into_iter();
+                let rows = topics.map(|topic| vec![topic.name.clone(), topic.partitions.len().to_string()]).collect();
+                StatementResult::listing(&["Topic", "Partitions"], rows)
+            }
+            StatementOutcome::AssertRecord(_) => {
+                return Err(Error::other("ASSERT VALUES can only be used in SQL tests"));
+            }
+            outcome if self.engine.is_none() => StatementResult::Local(outcome),
+            StatementOutcome::Queries => self.list_queries().await,
+            StatementOutcome::ExplainQuery(id) => {
+                let found = self.queries().await.into_iter().find(|(query, _)| query.id.eq_ignore_ascii_case(&id));
+                let (query, _) = found.ok_or_else(|| query_not_found(&id))?;
+                StatementResult::Rows(Query::from_plan_text(&format!("{}\n{}", query.statement, query.state_layout()))?)
+            }
+            _ => return Err(Error::other("this statement is not supported by the server")),
+        })
+    }
+
+    async fn list_queries(&self) -> StatementResult {
+        let rows = self.queries().await.into_iter().map(|(query, state)| {
+            vec![query.id.clone(), state.ksql_name().to_owned(), query.into.clone(), query.topic.clone()]
+        });
+        StatementResult::listing(&["Query", "State", "Writes", "Topic"], rows.collect())
+    }
+
+    /// Starts `COPY .. TO STDOUT`, or runs `COPY .. TO 'name'` to its end.
+    pub(crate) async fn copy(&mut self, copy: &CopyStatement) -> Result<StatementResult, Error> {
+        let (format, deadline, resources) = (copy.file_format()?, self.deadline()?, Arc::clone(&self.bounded));
+        let Some(name) = &copy.object else {
+            return CopyOut::new(self.bounded_query(&copy.query, deadline).await?, format).map(StatementResult::Copy);
+        };
+        // All users share the store, and ACLs have no resource type for its objects.
+        self.permissions.as_ref().map_or(Ok(()), |user| user.require(Operation::Alter, Resource::CLUSTER))?;
+        let store = resources.export_store.as_ref().ok_or_else(|| {
+            let fix = "use COPY .. TO STDOUT, or set thalweg.sql.export.config.file on the node";
+            Error::query("0A000", format!("cannot write '{name}': there is no export store; {fix}"))
+        })?;
+        let query = self.bounded_query(&copy.query, deadline).await?;
+        let failed = |error| Error::query("58030", format!("failed to export '{name}': {error}"));
+        let export = async {
+            let mut upload = store.create(name, copy.overwrites).await.map_err(failed)?;
+            let mut output = CopyOut::new(query, format)?;
+            while let Some(chunk) = output.next_chunk().await? {
+                upload.write(&chunk).await.map_err(failed)?;
+            }
+            upload.finish().await.map_err(failed)?;
+            let (count, warnings) = (output.row_count(), output.warnings());
+            let message = format!("wrote {count} rows to {name} in the export store");
+            Ok::<_, Error>(StatementResult::Done { tag: format!("COPY {count}"), message, warnings })
+        };
+        deadline.run(export).await
+    }
+}
