@@ -2,8 +2,6 @@
 
 use crate::decimal::Decimal;
 use crate::names::{Identifier, TypeName};
-use crate::types::Type;
-use crate::value::Value;
 use std::time::Duration;
 
 mod visit;
@@ -114,8 +112,6 @@ pub(crate) enum ExpressionKind {
     Struct(Vec<(String, Expression)>),
     /// A subquery used as a value or a list.
     Query(Box<Select>),
-    /// The evaluated result of a subquery.
-    SubqueryResult(Vec<Value>, Type),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Compiles syntax tree expressions to executable ones: resolves columns and checks types.
 
 use crate::ast::{BinaryOp, Expression, ExpressionKind as Written};
-use crate::cast::{cast, is_castable, is_implicit_cast, parse_value};
+use crate::cast::{is_castable, is_implicit_cast, parse_value};
 use crate::decimal::{Decimal, MAX_PRECISION};
 use crate::error::{Result, error_at};
 use crate::expr::{ArithmeticOp, Clock, ComparisonOp, Expr, ExprKind};
@@ -198,7 +198,6 @@ impl<'a> Compiler<'a> {
             Written::Cast(a, to) => return self.compile_cast(at, a, to),
             Written::Index(a, index) => self.compile_subscript(at, a, index)?,
             Written::Field(a, name) => self.compile_field_access(at, a, name)?,
-            Written::SubqueryResult(values, ty) => return scalar_subquery_literal(at, values, ty),
             Written::Query(_) => {
                 let fix = "move the subquery to WHERE, or select it as a column in FROM (SELECT ..)";
                 return error_at(at, format!("a continuous query cannot have a subquery here; {fix}"));
@@ -378,9 +377,6 @@ impl<'a> Compiler<'a> {
 
     fn compile_in_list(&mut self, value: &Expression, list: &[Expression]) -> Result<(ExprKind, Type)> {
         let found = self.compile(value)?;
-        if let [Expression { kind: Written::SubqueryResult(values, ty), pos }] = list {
-            return compile_in_subquery(*pos, found, values, ty);
-        }
         // Group the items of the `IN` list by their comparison type, which is the type that both the item and the
         // tested value are converted to.
         let mut groups = vec![(found.ty.clone(), Vec::new())];
@@ -552,33 +548,6 @@ impl<'a> Compiler<'a> {
 mod collections;
 mod lambdas;
 mod standard;
-
-/// Returns the result of a scalar subquery as a literal.
-fn scalar_subquery_literal(at: usize, values: &[Value], ty: &Type) -> Result<Expr> {
-    match values {
-        [] => Ok(Expr::literal(Value::Null, ty.clone())),
-        [one] => Ok(Expr::literal(one.clone(), ty.clone())),
-        several => {
-            let count = several.len();
-            error_at(
-                at,
-                format!("this subquery returns {count} rows, but a single value is required; use MAX(..) or IN"),
-            )
-        }
-    }
-}
-
-/// Compiles a membership test against the results of a subquery.
-fn compile_in_subquery(at: usize, value: Expr, values: &[Value], ty: &Type) -> Result<(ExprKind, Type)> {
-    let Some(common) = value.ty.common_supertype(ty) else {
-        return error_at(at, format!("type mismatch: found {ty}, expected {}; CAST it", value.ty));
-    };
-    let mut all: Vec<Value> = values.iter().filter_map(|value| cast(value, ty, &common)).collect();
-    all.retain(|value| !value.is_null());
-    all.sort_unstable();
-    all.dedup();
-    Ok((ExprKind::InSortedList(Box::new(cast_to(value, &common)), all.into()), Type::Boolean))
-}
 
 fn compile_literal(written: &Expression) -> Option<Expr> {
     Some(match &written.kind {

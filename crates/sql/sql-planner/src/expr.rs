@@ -13,7 +13,6 @@ use crate::types::Type;
 use crate::value::Value;
 use std::borrow::Cow;
 use std::cmp::Ordering;
-use std::sync::Arc;
 
 /// The values in scope for an expression: a row's columns, and the parameters of enclosing lambdas.
 #[derive(Clone, Copy)]
@@ -85,8 +84,6 @@ pub(crate) enum ExprKind {
     Negate(Box<Expr>),
     Concat(Box<Expr>, Box<Expr>),
     In(Box<Expr>, Vec<Expr>),
-    /// Tests whether the expression's value is in the given sorted list.
-    InSortedList(Box<Expr>, Arc<[Value]>),
     Like(Box<Expr>, Box<Expr>, Option<char>),
     Case(Vec<(Expr, Expr)>, Option<Box<Expr>>),
     Cast(Box<Expr>),
@@ -130,8 +127,7 @@ macro_rules! visit_parts {
             | ExprKind::Negate(a)
             | ExprKind::Cast(a)
             | ExprKind::Field(a, _)
-            | ExprKind::Json(a)
-            | ExprKind::InSortedList(a, _) => $look(a),
+            | ExprKind::Json(a) => $look(a),
             ExprKind::In(value, list) => {
                 $look(value);
                 for item in list {
@@ -277,10 +273,6 @@ impl Expr {
             ExprKind::In(value, list) => {
                 let value = value.eval(scope);
                 Value::Boolean(list.iter().any(|item| compare(ComparisonOp::Equal, &value, &item.eval(scope))))
-            }
-            ExprKind::InSortedList(value, all) => {
-                let value = value.eval(scope);
-                Value::Boolean(!value.is_null() && all.binary_search(&value).is_ok())
             }
             ExprKind::Like(value, pattern, escape) => match (&*value.eval(scope), &*pattern.eval(scope)) {
                 (Value::Text(text), Value::Text(pattern)) => Value::Boolean(matches_like(text, pattern, *escape)),

@@ -2,7 +2,7 @@
 //!
 //! A [`Catalog`] executes one statement at a time and returns the action that the caller must take: start a persistent
 //! query that writes a topic, run a transient query, or produce a record. This crate does not read clocks, topics or
-//! files.
+//! files. Queries that end are planned by the `sql-batch` crate.
 //!
 //! ```
 //! use thalweg_sql_planner::{Catalog, StatementOutcome};
@@ -10,7 +10,7 @@
 //!
 //! let mut catalog = Catalog::new(|| 0);
 //! catalog.execute("CREATE STREAM orders (price INT) WITH (KAFKA_TOPIC = 'orders', VALUE_FORMAT = 'JSON')")?;
-//! let outcome = catalog.execute("SELECT price * 2 AS twice FROM orders WHERE price > 1;")?;
+//! let outcome = catalog.execute("SELECT price * 2 AS twice FROM orders WHERE price > 1 EMIT CHANGES;")?;
 //! let StatementOutcome::RunTransientQuery(query) = outcome else {
 //!     unreachable!("a SELECT is a transient query");
 //! };
@@ -58,7 +58,6 @@ pub use planner::catalog::{Catalog, InsertedRecord, ListingKind, StatementOutcom
 pub use planner::local::{LocalQueryRunner, SourceRecord};
 pub use planner::query::{PersistentQuery, ResultUpdate, TransientQuery};
 pub use planner::reader::bounded::{Cell, DecodeError, RecordDecoder};
-pub use pushdown::ReadFilter;
 pub use scalar::{ScalarCall, ScalarFunction, duration_ms, parse_timestamp_ms};
 pub use skipped::{count_failed_expressions, internal_row_to_json};
 pub use script::{ScriptToken, ScriptTokenKind, scan_tokens, split_statements};

@@ -137,7 +137,10 @@ pub(crate) fn value_size_bytes(value: &Value, ty: &Type, limit: usize) -> usize 
 
 #[cfg(test)]
 mod tests {
-    use crate::{Catalog, StatementOutcome, Value};
+    use crate::compile::{Compiler, UserDefinedTypes};
+    use crate::expr::Clock;
+    use crate::parser::Parser;
+    use crate::{Catalog, Value};
 
     /// Returns `leaf` wrapped `times` times in `pattern`, where `#` stands for the inner text.
     fn nest_in_pattern(pattern: &str, leaf: &str, times: usize) -> String {
@@ -145,11 +148,10 @@ mod tests {
     }
 
     fn eval_select(expression: &str) -> Result<Value, String> {
-        match Catalog::new(|| 0).execute(&format!("SELECT {expression};")) {
-            Ok(StatementOutcome::Row { mut row, .. }) => Ok(row.remove(0)),
-            Ok(_) => panic!("a SELECT without FROM should return a row"),
-            Err(error) => Err(error.to_string()),
-        }
+        let types = UserDefinedTypes::new();
+        let written = Parser::new(expression).and_then(|mut parser| parser.parse_expression());
+        let compiled = written.and_then(|written| Compiler::new(&[], &types, Clock(|| 0)).compile(&written));
+        compiled.and_then(|compiled| compiled.eval_constant(0)).map_err(|error| error.to_string())
     }
 
     #[test]

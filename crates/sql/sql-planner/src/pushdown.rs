@@ -1,96 +1,16 @@
-//! Predicate pushdown: determines which records of a topic a transient query must read.
-//!
-//! A key lookup needs only one row, and a lower bound on the timestamp or offset lets the query skip earlier records.
-//! The query's conditions are still applied to every record that is read, so the computed bounds may include extra
-//! records but must never exclude a matching one.
+//! Keys of rows: finds the key that a query's conditions select, and converts keys to their canonical form.
 
 use crate::cast::{cast, is_implicit_cast};
 use crate::expr::{ComparisonOp, Expr, ExprKind};
 use crate::planner::plan::Plan;
-use crate::planner::query::TransientQuery;
 use crate::planner::reader::split_window_suffix;
 use crate::planner::relation::RelationNode;
 use crate::source::Source;
 use crate::types::Type;
 use crate::value::Value;
-use std::ops::Range;
-use std::sync::Arc;
 
-/// Maximum number of keys that a query can look up individually. If the conditions match more keys, the query reads all
-/// rows instead.
+/// Maximum number of keys that are listed for a condition.
 const KEYS_MAX: usize = 1000;
-
-/// Specifies which records a query needs to read from one stream or table.
-#[derive(Clone, Debug)]
-pub struct ReadFilter {
-    /// The stream or table.
-    pub source: Arc<Source>,
-    /// The keys that the query needs, in the form returned by [`Source::canonical_key`] but without a window suffix.
-    /// `None` means that all keys are needed.
-    pub keys: Option<Vec<Vec<u8>>>,
-    /// The earliest required record timestamp, in milliseconds since the Unix epoch.
-    pub min_timestamp_ms: Option<i64>,
-    /// The single partition that the query needs to read, or `None` if it needs all partitions.
-    pub partition: Option<i32>,
-    /// The range of offsets that the query needs to read.
-    pub offsets: Range<i64>,
-}
-
-impl ReadFilter {
-    fn unfiltered(source: &Arc<Source>) -> ReadFilter {
-        ReadFilter { source: source.clone(), keys: None, min_timestamp_ms: None, partition: None, offsets: 0..i64::MAX }
-    }
-
-    /// Narrows the filter using a comparison between a pseudo column and `value`. `column` is 0 for `ROWTIME`, 1 for
-    /// `ROWPARTITION` and 2 for `ROWOFFSET`.
-    fn apply_bound(&mut self, column: usize, comparison: ComparisonOp, value: i64) {
-        let (from, to) = match comparison {
-            ComparisonOp::Equal => (value, value.saturating_add(1)),
-            ComparisonOp::Greater => (value.saturating_add(1), i64::MAX),
-            ComparisonOp::GreaterOrEqual => (value, i64::MAX),
-            ComparisonOp::Less => (0, value),
-            ComparisonOp::LessOrEqual => (0, value.saturating_add(1)),
-            ComparisonOp::NotEqual => return,
-        };
-        match column {
-            // Use a `ROWTIME` bound only if `ROWTIME` is the Kafka record timestamp. A timestamp extracted from a
-            // column cannot be used to seek in the log.
-            0 if self.source.time.is_none() && from > 0 => {
-                self.min_timestamp_ms = self.min_timestamp_ms.max(Some(from))
-            }
-            1 if comparison == ComparisonOp::Equal => self.partition = i32::try_from(value).ok(),
-            2 => self.offsets = self.offsets.start.max(from)..self.offsets.end.min(to),
-            _ => {}
-        }
-    }
-}
-
-impl TransientQuery {
-    /// Returns one filter for each of the query's sources, which specifies the records that the query needs to read
-    /// from that source.
-    #[must_use]
-    pub fn read_filters(&self) -> Vec<ReadFilter> {
-        let relation = &self.plan.relation;
-        let windows =
-            if let RelationNode::LatestWindowPerKey(windows) = &relation.node { &windows.node } else { &relation.node };
-        let RelationNode::Source(source, _) = windows else {
-            return relation.sources().iter().map(ReadFilter::unfiltered).collect();
-        };
-        let mut needed = ReadFilter::unfiltered(source);
-        let mut tests = Vec::new();
-        self.plan.filter.iter().for_each(|test| collect_conjuncts(test, &mut tests));
-        // Do not narrow the read by conditions on pseudo columns such as `ROWTIME` if the query selects the latest
-        // window of each key. Finding the latest window requires reading the whole log.
-        let declared_count = if relation.window == source.window { source.columns.len() } else { usize::MAX };
-        for (column, comparison, value) in tests.iter().filter_map(|test| as_column_comparison(test)) {
-            if let Some(value) = value.as_i64().filter(|_| column >= declared_count) {
-                needed.apply_bound(column - declared_count, comparison, value);
-            }
-        }
-        needed.keys = allowed_keys(source, &tests);
-        vec![needed]
-    }
-}
 
 impl Plan {
     /// If the plan is a lookup of a single row, returns the key to look up. That is the case when the plan reads one
@@ -139,9 +59,6 @@ fn allowed_keys(source: &Source, tests: &[&Expr]) -> Option<Vec<Vec<u8>>> {
 /// Returns the values that column `target_column` can have in a row that satisfies the condition `test`, if they can be
 /// listed.
 fn allowed_values(test: &Expr, target_column: usize) -> Option<Vec<Value>> {
-    if let ExprKind::InSortedList(value, all) = &test.kind {
-        return (value.as_column() == Some(target_column) && has_canonical_encoding(&value.ty)).then(|| all.to_vec());
-    }
     if let ExprKind::In(value, list) = &test.kind {
         let is_plain = value.as_column() == Some(target_column)
             && has_canonical_encoding(&value.ty)
@@ -225,52 +142,5 @@ impl Source {
     #[must_use]
     pub fn lookup_key(&self, values: &[Value]) -> Option<Vec<u8>> {
         self.key.internal_key_layout().encode_without_schema(values)
-    }
-
-    /// Returns the length in bytes of the window suffix of each key.
-    #[must_use]
-    pub fn window_bytes(&self) -> usize {
-        match self.window {
-            None => 0,
-            Some(crate::KeyWindowType::Time(_)) => 8,
-            Some(crate::KeyWindowType::Session) => 16,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use crate::{Catalog, ReadFilter, StatementOutcome};
-
-    fn read_filter_for(condition: &str) -> ReadFilter {
-        let mut catalog = Catalog::new(|| 1_000);
-        let declared = "CREATE TABLE t (id BIGINT PRIMARY KEY, n INT) WITH (KAFKA_TOPIC = 't', VALUE_FORMAT = 'JSON')";
-        catalog.execute(declared).expect("the table should be declared");
-        match catalog.execute(&format!("SELECT * FROM t WHERE {condition}")) {
-            Ok(StatementOutcome::RunTransientQuery(query)) => query.read_filters().remove(0),
-            other => panic!("{condition}: {other:?}"),
-        }
-    }
-
-    #[test]
-    fn key_conditions_narrow_read_to_matching_keys() {
-        let key = |id: i64| id.to_be_bytes().to_vec();
-        for condition in ["id = 7", "7 = id AND n > 3", "n > 3 AND (id = '7' AND n < 9)", "id IN (7)", "id = 14 / 2"] {
-            assert_eq!(read_filter_for(condition).keys, Some(vec![key(7)]), "{condition}");
-        }
-        assert_eq!(read_filter_for("id IN (1, 2)").keys, Some(vec![key(1), key(2)]));
-        for condition in ["id = 7 OR n = 1", "id > 7", "NOT id = 7", "id + 1 = 7", "n = 7", "id = 7.5"] {
-            assert_eq!(read_filter_for(condition).keys, None, "{condition}");
-        }
-    }
-
-    #[test]
-    fn time_partition_and_offset_conditions_narrow_read() {
-        assert_eq!(read_filter_for("ROWTIME >= 5 AND ROWTIME > 6").min_timestamp_ms, Some(7));
-        assert_eq!(read_filter_for("ROWTIME > UNIX_TIMESTAMP() - 400").min_timestamp_ms, Some(601));
-        assert_eq!(read_filter_for("ROWTIME >= '1970-01-01T00:00:01'").min_timestamp_ms, Some(1_000));
-        assert_eq!(read_filter_for("ROWTIME < 5").min_timestamp_ms, None);
-        let filter = read_filter_for("ROWPARTITION = 3 AND ROWOFFSET >= 10 AND ROWOFFSET < 20");
-        assert_eq!((filter.partition, filter.offsets), (Some(3), 10..20));
     }
 }

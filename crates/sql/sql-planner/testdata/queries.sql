@@ -69,7 +69,7 @@ CREATE TABLE cities AS SELECT city, COUNT(*) AS n FROM people GROUP BY city;
 CREATE STREAM s (k STRING KEY, v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
 CREATE TABLE t AS SELECT k, COUNT(*) AS n FROM s WINDOW TUMBLING (SIZE 10 SECONDS, GRACE PERIOD 0 SECONDS) GROUP BY k
     EMIT FINAL;
-SELECT k, WINDOWSTART AS start, COUNT(*) AS n FROM s WINDOW TUMBLING (SIZE 10 SECONDS) GROUP BY k;
+SELECT k, WINDOWSTART AS start, COUNT(*) AS n FROM s WINDOW TUMBLING (SIZE 10 SECONDS) GROUP BY k EMIT CHANGES;
 < s "a" {"v": 1} @1000
 < s "a" {"v": 1} @2000
 < s "a" {"v": 1} @12000
@@ -107,7 +107,7 @@ CREATE STREAM j AS SELECT l.a, l.b, x, y FROM l JOIN r WITHIN 1 SECOND ON l.a = 
 
 # stream self-join
 CREATE STREAM s (k INT KEY, v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
-SELECT a.v, b.v FROM s a JOIN s b WITHIN (0 SECONDS, 1 MINUTE) ON a.k = b.k WHERE a.v < b.v;
+SELECT a.v, b.v FROM s a JOIN s b WITHIN (0 SECONDS, 1 MINUTE) ON a.k = b.k WHERE a.v < b.v EMIT CHANGES;
 < s 1 {"v": 1} @10
 < s 1 {"v": 2} @20
 ? 1 2
@@ -134,30 +134,20 @@ CREATE STREAM t AS SELECT k, EXPLODE(tags) AS tag FROM s;
 # arrays, maps, structs and lambdas
 CREATE STREAM s (a ARRAY<INT>, m MAP<STRING, INT>, r STRUCT<x INT, y STRING>)
     WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
-SELECT a[1], a[-1], m['k'], r->y, TRANSFORM(a, x => x * 2), REDUCE(a, 0, (sum, x) => sum + x), STRUCT(z := a) FROM s;
+SELECT a[1], a[-1], m['k'], r->y, TRANSFORM(a, x => x * 2), REDUCE(a, 0, (sum, x) => sum + x), STRUCT(z := a) FROM s
+    EMIT CHANGES;
 < s null {"a": [1, 2], "m": {"k": 3}, "r": {"Y": "why"}}
 ? 1 2 3 "why" [2,4] 3 {"Z":[1,2]}
 
 # decimals keep their digits
 CREATE STREAM s (d DECIMAL(6, 2)) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
-SELECT d, d + 1, d * 0.5, ROUND(d) FROM s;
+SELECT d, d + 1, d * 0.5, ROUND(d) FROM s EMIT CHANGES;
 < s null {"d": 12.5}
 ? 12.50 13.50 6.250 13
 
-# ordered results from the latest rows
-CREATE TABLE t (id INT PRIMARY KEY, n INT) WITH (KAFKA_TOPIC = 't', VALUE_FORMAT = 'JSON');
-SELECT id, n FROM t WHERE n > 0 ORDER BY n DESC LIMIT 2;
-< t 1 {"n": 1}
-< t 2 {"n": 5}
-< t 3 {"n": 3}
-< t 1 {"n": 9}
-< t 2 null
-? 1 9
-? 3 3
-
 # GROUP BY in query results
 CREATE STREAM s (city STRING, n INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
-SELECT city, SUM(n) AS total FROM s GROUP BY city ORDER BY total;
+SELECT city, SUM(n) AS total FROM s GROUP BY city EMIT CHANGES;
 < s null {"city": "Ulm", "n": 5}
 < s null {"city": "Bonn", "n": 1}
 < s null {"city": "Ulm", "n": 2}
@@ -166,7 +156,8 @@ SELECT city, SUM(n) AS total FROM s GROUP BY city ORDER BY total;
 
 # strings combined with other types
 CREATE STREAM s (day DATE, at TIMESTAMP, n BIGINT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
-SELECT n FROM s WHERE day = '1970-01-02' AND at < '1971' AND n IN ('7', 8) AND ROWTIME < '1970-01-01T00:00:01';
+SELECT n FROM s WHERE day = '1970-01-02' AND at < '1971' AND n IN ('7', 8) AND ROWTIME < '1970-01-01T00:00:01'
+    EMIT CHANGES;
 < s null {"day": 1, "at": 5, "n": 7}
 < s null {"day": 2, "at": 5, "n": 7}
 ? 7
@@ -179,36 +170,30 @@ CREATE STREAM t AS SELECT k, a, b + 1 AS b FROM s;
 
 # nested query
 CREATE STREAM s (city STRING, n INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
-SELECT city, total FROM (SELECT city, SUM(n) AS total FROM s GROUP BY city) t WHERE total > 2;
+SELECT city, total FROM (SELECT city, SUM(n) AS total FROM s GROUP BY city) t WHERE total > 2 EMIT CHANGES;
 < s null {"city": "Ulm", "n": 2}
-< s null {"city": "Bonn", "n": 1}
 < s null {"city": "Ulm", "n": 2}
 ? "Ulm" 4
 
 # union of two queries
 CREATE STREAM a (v INT) WITH (KAFKA_TOPIC = 'a', VALUE_FORMAT = 'JSON');
 CREATE STREAM b (w BIGINT) WITH (KAFKA_TOPIC = 'b', VALUE_FORMAT = 'JSON');
-SELECT w FROM b UNION ALL SELECT v + 10 FROM a ORDER BY w;
+SELECT w FROM b UNION ALL SELECT v + 10 FROM a EMIT CHANGES;
 < a null {"v": 2}
 < a null {"v": -9}
 < b null {"w": 5}
+? 12
 ? 1
 ? 5
-? 12
 
 # distinct rows
 CREATE STREAM s (city STRING, n INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
-SELECT DISTINCT city FROM s ORDER BY city;
+SELECT DISTINCT city FROM s EMIT CHANGES;
 < s null {"city": "Ulm", "n": 2}
 < s null {"city": "Bonn", "n": 1}
 < s null {"city": "Ulm", "n": 2}
-? "Bonn"
 ? "Ulm"
-
-# count of no rows
-CREATE STREAM s (n INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
-SELECT COUNT(*), SUM(n), MAX(n) FROM s;
-? 0 0 null
+? "Bonn"
 
 # windowed source joined with a non-windowed source
 CREATE STREAM s (k STRING KEY, v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');

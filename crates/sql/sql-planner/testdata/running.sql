@@ -156,7 +156,7 @@ CREATE TABLE once AS SELECT v FROM t UNION SELECT v FROM u;
 
 # DISTINCT lost the rows with a NULL
 CREATE STREAM s (k STRING KEY, v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
-SELECT DISTINCT k, v FROM s ORDER BY k;
+SELECT DISTINCT k, v FROM s EMIT CHANGES;
 < s "a" {"v": null}
 < s "a" {"v": null}
 < s "b" {"v": 1}

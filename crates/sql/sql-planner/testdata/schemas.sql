@@ -13,7 +13,7 @@ CREATE TABLE fares AS SELECT rowkey, fare, at->lat FROM rides;
 = rides-value JSON {"type": "object", "definitions": {"n": {"type": ["null", "integer"]}}, "properties": {"km": {"type": "integer", "connect.index": 1, "connect.type": "int32"}, "city": {"connect.index": 0, "oneOf": [{"type": "null"}, {"type": "string"}]}, "rates": {"connect.index": 2, "type": "object", "additionalProperties": {"type": "number"}}, "n": {"connect.index": 3, "$ref": "#/definitions/n"}}}
 CREATE STREAM rides (city STRING KEY) WITH (KAFKA_TOPIC = 'rides', VALUE_FORMAT = 'JSON_SR');
 : RIDES `CITY` STRING KEY, `KM` INTEGER, `RATES` MAP<STRING, DOUBLE>, `N` BIGINT
-SELECT city, km, n FROM rides;
+SELECT city, km, n FROM rides EMIT CHANGES;
 < rides "Ulm" {"km": 3}
 ? "Ulm" 3 null
 
@@ -24,7 +24,7 @@ CREATE STREAM rides (id INT) WITH (KAFKA_TOPIC = 'rides', FORMAT = 'PROTOBUF');
 ! conflicts with an existing column
 CREATE STREAM rides WITH (KAFKA_TOPIC = 'rides', FORMAT = 'PROTOBUF', VALUE_SCHEMA_FULL_NAME = 'a.Ride');
 : RIDES `ID` INTEGER KEY, `KIND` STRING, `KM` BIGINT, `BEGUN` TIMESTAMP, `NOTE` STRING, `RATES` MAP<INTEGER, DOUBLE>
-SELECT * FROM rides;
+SELECT * FROM rides EMIT CHANGES;
 < rides {"id":1} {"kind": "BUS", "begun": 1500, "rates": {"2": 0.5}}
 ? 1 "BUS" 0 1500 null {"2":0.5}
 
@@ -52,7 +52,7 @@ CREATE STREAM o WITH (VALUE_FORMAT = 'AVRO', VALUE_SCHEMA_ID = 1) AS SELECT * FR
 # an Avro map as Kafka Connect writes it, and a number in a STRING column
 = m-value AVRO {"type": "record", "name": "R", "fields": [{"name": "n", "type": "int"}, {"name": "m", "type": {"type": "array", "items": {"type": "record", "name": "E", "fields": [{"name": "key", "type": ["null", "string"]}, {"name": "value", "type": ["null", "int"]}]}}}]}
 CREATE STREAM m (n STRING, m MAP<STRING, INT>) WITH (KAFKA_TOPIC = 'm', VALUE_FORMAT = 'AVRO');
-SELECT n, m FROM m;
+SELECT n, m FROM m EMIT CHANGES;
 < m null {"n": 7, "m": {"a": 1, "b": null}}
 ? "7" {"a":1,"b":null}
 

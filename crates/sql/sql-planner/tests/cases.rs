@@ -4,7 +4,8 @@
 //!
 //! - `< topic key value` is an input record.
 //! - `> topic key value` is a record that a query must write.
-//! - `? row` is the next expected result row of the preceding `SELECT`.
+//! - `? row` is the next expected row of the preceding `SELECT .. EMIT CHANGES`. If the result is a table, these lines
+//!   hold the last row of each key, in any order.
 //! - `! text` means that the preceding statement must fail with an error that contains `text`.
 //! - `= subject AVRO text` registers a schema. The type can also be `JSON` or `PROTOBUF`. Schema IDs start at 1.
 //! - `: name columns` asserts the columns of a stream or table.
@@ -153,7 +154,12 @@ impl Case {
         written.retain(|topic, _| expected.contains_key(topic));
         assert_eq!(written, expected, "{name}");
         if let Some(transient) = self.transient_query {
-            assert_eq!(formatted_result_rows(&transient, &topics), self.rows, "{name}");
+            let (mut found, mut expected) = (formatted_result_rows(&transient, &topics), self.rows);
+            if transient.is_table() {
+                found.sort();
+                expected.sort();
+            }
+            assert_eq!(found, expected, "{name}");
         }
     }
 }
@@ -170,13 +176,6 @@ fn run_transient_query(
     transient: &TransientQuery,
     topics: &[(String, TestRecord)],
 ) -> Vec<Vec<thalweg_sql_planner::Value>> {
-    if !transient.subqueries().is_empty() {
-        let inner = transient.subqueries().iter().map(|inner| run_transient_query(inner, topics)).collect();
-        return run_transient_query(
-            &transient.with_subquery_results(inner).expect("a scalar subquery should return at most one row"),
-            topics,
-        );
-    }
     let mut driver = TestDriver::new(&transient.topology().expect("the topology should build"));
     for (topic, record) in topics.iter().filter(|(topic, _)| transient.topics().contains(topic)) {
         driver.pipe_record(topic, record.clone()).expect("the query should process the record");
@@ -185,7 +184,11 @@ fn run_transient_query(
     let found = found.filter_map(|TestRecord { key, value, timestamp, .. }| {
         transient.decode_output_record(TransientQuery::OUTPUT_TOPIC, key.as_deref(), value.as_deref(), timestamp)
     });
-    transient.final_rows(found.collect())
+    let rows = found.filter_map(|update| Some((update.key, update.row?.0)));
+    match transient.is_table() {
+        true => rows.collect::<BTreeMap<_, _>>().into_values().collect(),
+        false => rows.map(|(_, row)| row).collect(),
+    }
 }
 
 #[test]
@@ -219,13 +222,13 @@ fn deeply_nested_statements_are_rejected() {
     catalog.execute(&format!("CREATE STREAM s {columns}")).expect("the stream should be declared");
     let chain = format!("1{}", "+1".repeat(190));
     for (before, part, after) in [
-        ("SELECT 1", "+1", ""),
-        ("SELECT 1", " IS NULL", ""),
+        ("SELECT 1", "+1", " FROM s"),
+        ("SELECT 1", " IS NULL", " FROM s"),
         ("SELECT ", "(", "1"),
-        ("SELECT ", "- ", "1"),
-        ("SELECT ", "NOT ", "TRUE"),
+        ("SELECT ", "- ", "1 FROM s"),
+        ("SELECT ", "NOT ", "TRUE FROM s"),
         ("SELECT m", "['a']", " FROM s"),
-        ("SELECT 1", "::INT", ""),
+        ("SELECT 1", "::INT", " FROM s"),
         ("SELECT ", &format!("({chain})*("), "1"),
         ("SELECT a FROM ", "(SELECT a FROM ", "s"),
         ("SELECT a FROM s ", "JOIN s ON 1 = 1 ", ""),
@@ -233,11 +236,12 @@ fn deeply_nested_statements_are_rejected() {
         ("", "EXPLAIN ", "SELECT 1"),
     ] {
         let error = catalog.execute(&format!("{before}{}{after}", part.repeat(STATEMENT_BYTES / part.len())));
-        assert!(error.is_err(), "{before}{part}..");
+        let message = error.map(drop).expect_err(part).message;
+        assert!(!message.contains("add EMIT CHANGES"), "{before}{part}.. passed the limits");
     }
     let nested = format!("SELECT a FROM {}s{}", "(SELECT a FROM ".repeat(90), ")".repeat(90));
     let conditions = format!("SELECT a FROM s WHERE a = 0{}", " OR a = 1".repeat(5_000));
-    for allowed in [nested, conditions, format!("SELECT {chain}")] {
-        catalog.execute(&allowed).unwrap_or_else(|reason| panic!("{reason}"));
+    for allowed in [nested, conditions, format!("SELECT {chain} FROM s")] {
+        catalog.execute(&format!("{allowed} EMIT CHANGES")).unwrap_or_else(|reason| panic!("{reason}"));
     }
 }

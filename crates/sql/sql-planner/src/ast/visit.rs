@@ -1,6 +1,6 @@
 //! Traversal of the syntax tree.
 
-use super::{Expression, ExpressionKind, Select, SelectItem};
+use super::{Expression, ExpressionKind, Select};
 
 /// Calls `$look` on each child expression of `$kind`. The children are borrowed mutably if `$kind` is a mutable
 /// reference.
@@ -18,8 +18,7 @@ macro_rules! visit_parts {
             | ExpressionKind::Interval { .. }
             | ExpressionKind::RowNumber(_)
             | ExpressionKind::Column { .. }
-            | ExpressionKind::Query(_)
-            | ExpressionKind::SubqueryResult(..) => {}
+            | ExpressionKind::Query(_) => {}
             ExpressionKind::Negate(a)
             | ExpressionKind::Not(a)
             | ExpressionKind::IsNull(a)
@@ -119,32 +118,5 @@ impl Expression {
         let mut has = matches!(self.kind, ExpressionKind::Query(_));
         self.for_each_child(&mut |part| has |= part.has_subquery());
         has
-    }
-
-    fn for_each_subquery(&mut self, see: &mut dyn FnMut(&mut Expression)) {
-        match self.kind {
-            ExpressionKind::Query(_) => see(self),
-            _ => self.for_each_child_mut(&mut |part| part.for_each_subquery(see)),
-        }
-    }
-}
-
-impl Select {
-    /// Visits the subquery expressions, including those of queries in `FROM`. Does not descend into the visited
-    /// subqueries.
-    pub(crate) fn for_each_subquery(&mut self, see: &mut dyn FnMut(&mut Expression)) {
-        let Select { items, from, joins, filter, group_by, partition_by, having, order_by, .. } = self;
-        from.queries.iter_mut().for_each(|query| query.for_each_subquery(see));
-        for join in joins {
-            join.source.queries.iter_mut().for_each(|query| query.for_each_subquery(see));
-            join.on.for_each_subquery(see);
-        }
-        for (_, item) in items {
-            if let SelectItem::Value(value, _) | SelectItem::Fields(value) = item {
-                value.for_each_subquery(see);
-            }
-        }
-        let lists = group_by.iter_mut().chain(partition_by).chain(order_by.iter_mut().map(|(by, _)| by));
-        filter.iter_mut().chain(having).chain(lists).for_each(|one| one.for_each_subquery(see));
     }
 }

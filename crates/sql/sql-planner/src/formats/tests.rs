@@ -35,7 +35,7 @@ fn avro_decimal_is_decoded_with_schema_scale_not_column_scale() {
         "CREATE STREAM r (fare DECIMAL(10, 4)) WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO')",
     );
     let StatementOutcome::RunTransientQuery(select_query) =
-        execute_statement(&mut catalog, "SELECT fare FROM r WHERE fare = 12.5")
+        execute_statement(&mut catalog, "SELECT fare FROM r WHERE fare = 12.5 EMIT CHANGES")
     else {
         panic!("expected a transient query")
     };

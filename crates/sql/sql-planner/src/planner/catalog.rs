@@ -1,10 +1,9 @@
 //! The catalog of streams, tables, types and settings, and the execution of statements against it.
 
 use crate::ast::{
-    AssertStatement, ColumnDefinition, CreateHeader, DeclaredColumnRole, ExpressionKind as Written, FromClause,
-    QueryControl, Select, SelectItem, Statement,
+    AssertStatement, ColumnDefinition, CreateHeader, DeclaredColumnRole, FromClause, QueryControl, Select, Statement,
 };
-use crate::compile::{Compiler, UserDefinedTypes, suggest_name};
+use crate::compile::{UserDefinedTypes, suggest_name};
 use crate::error::{Result, SqlError, error_at};
 use crate::expr::{Clock, Expr};
 use crate::formats::{Format, Registry, SchemaLookup};
@@ -12,14 +11,13 @@ use crate::lexer::{TokenType as TokenKind, substitute_variables, tokenize};
 use crate::names::{Identifier, stored_name};
 use crate::parser::Parser;
 use crate::planner::plan::{Plan, plan_query};
-use crate::planner::query::{PersistentQuery, TransientQuery, UnresolvedQuery};
+use crate::planner::query::{PersistentQuery, TransientQuery};
 use crate::planner::relation::SourceResolver;
 use crate::source::{
     FormatDefaults, PSEUDO_COLUMNS, Source, WithClauseOptions, build_declared_source, columns_with_role,
     resolve_columns,
 };
 use crate::types::{Type, quote_identifier};
-use crate::value::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -94,13 +92,6 @@ pub enum StatementOutcome {
     },
     /// Start a persistent query, which writes to a topic.
     StartPersistentQuery(Arc<PersistentQuery>),
-    /// The result of a `SELECT` without `FROM`.
-    Row {
-        /// The column names and types.
-        columns: Vec<(String, Type)>,
-        /// The column values.
-        row: Vec<Value>,
-    },
     /// Run a transient query and return its results to the client.
     RunTransientQuery(Arc<TransientQuery>),
     /// Produce a record.
@@ -376,7 +367,6 @@ impl Catalog {
             Statement::QueryControl(object_type, query) => {
                 Ok(StatementOutcome::ControlQuery { action: object_type, query: query.map(|query| query.text) })
             }
-            Statement::Select(select) if select.from.name.text.is_empty() => self.eval_select_without_from(&select),
             Statement::Select(select) => {
                 self.plan_transient(&select).map(|transient| StatementOutcome::RunTransientQuery(Arc::new(transient)))
             }
@@ -385,21 +375,6 @@ impl Catalog {
             }
             Statement::Assert(assert) => self.execute_assert(assert),
         }
-    }
-
-    /// Evaluates a `SELECT` without `FROM`.
-    fn eval_select_without_from(&self, select: &Select) -> Result<StatementOutcome> {
-        let (mut columns, mut row) = (Vec::new(), Vec::new());
-        for (at, item) in &select.items {
-            let SelectItem::Value(written, name) = item else {
-                return error_at(*at, "missing FROM clause; specify a stream, table or topic");
-            };
-            let value = Compiler::new(&[], &self.types, self.clock).compile(written)?;
-            let name = name.as_ref().map_or_else(|| format!("KSQL_COL_{}", columns.len()), |name| name.text.clone());
-            row.push(value.eval_constant(*at)?);
-            columns.push((name, value.ty));
-        }
-        Ok(StatementOutcome::Row { columns, row })
     }
 
     fn lookup_source(&self, name: &Identifier) -> Result<&Arc<Source>> {
@@ -521,56 +496,15 @@ impl Catalog {
         Ok(StatementOutcome::Done(format!("added columns to {}", name.text)))
     }
 
-    /// Plans a transient query, which may contain subqueries in expressions.
     fn plan_transient(&self, select: &Select) -> Result<TransientQuery> {
-        let (mut known, mut inner, mut error) = (select.clone(), Vec::new(), None);
-        if select.emit.is_none() {
-            known.for_each_subquery(&mut |one| {
-                let Written::Query(query) = &one.kind else { return };
-                match self.plan_single_column_subquery(one.pos, query) {
-                    // Replace the subquery with an empty placeholder of its result type. The rows are filled in after
-                    // the subquery has run.
-                    Ok((transient, ty)) => {
-                        inner.push(Arc::new(transient));
-                        one.kind = Written::SubqueryResult(Vec::new(), ty);
-                    }
-                    Err(reason) => error = error.take().or(Some(reason)),
-                }
-            });
-        }
-        if let Some(error) = error {
-            return Err(error);
-        }
-        let open = |inner| Box::new(UnresolvedQuery { select: select.clone(), catalog: self.clone(), inner });
-        Ok(TransientQuery {
-            open: Some(inner).filter(|inner| !inner.is_empty()).map(open),
-            ..self.plan_resolved_transient(&known)?
-        })
-    }
-
-    /// Plans a single-column subquery and returns it with its column type.
-    fn plan_single_column_subquery(&self, at: usize, query: &Select) -> Result<(TransientQuery, Type)> {
-        if query.emit.is_some() {
-            return error_at(at, "EMIT is not allowed in this subquery: it must finish before the outer query starts");
-        }
-        let transient = self.plan_transient(query)?;
-        match &transient.columns[..] {
-            [(_, ty)] => {
-                let ty = ty.clone();
-                Ok((transient, ty))
-            }
-            columns => error_at(at, format!("the subquery returns {} columns; expected one", columns.len())),
-        }
-    }
-
-    /// Plans a transient query whose subqueries, if any, have already been replaced by their results.
-    pub(crate) fn plan_resolved_transient(&self, select: &Select) -> Result<TransientQuery> {
         let mut plan = self.plan(select, false)?;
         if let Some(one) = select.partition_by.first() {
             return error_at(one.pos, "PARTITION BY applies only to queries that write to a topic; remove it");
         }
-        let is_push = select.emit.is_some();
-        if is_push && let Some((by, _)) = select.order_by.first() {
+        if select.emit.is_none() {
+            return error_at(select.pos, "this planner runs only continuous queries; add EMIT CHANGES");
+        }
+        if let Some((by, _)) = select.order_by.first() {
             return error_at(by.pos, "an unbounded result cannot be sorted; remove EMIT CHANGES or ORDER BY");
         }
         let columns = plan.columns.iter().map(|column| (column.name.clone(), column.value.ty.clone())).collect();
@@ -583,15 +517,9 @@ impl Catalog {
             plan.is_table() && (is_one || is_window(&column.value))
         };
         let keys = plan.columns.iter().map(is_key).collect();
-        let evaluated: Vec<Expr> = plan
-            .columns
-            .iter()
-            .map(|column| &column.value)
-            .chain(plan.order_by.iter().map(|(by, _)| by))
-            .cloned()
-            .collect();
+        let evaluated: Vec<Expr> = plan.columns.iter().map(|column| column.value.clone()).collect();
         plan.mark_used_columns(evaluated);
-        Ok(TransientQuery { plan, is_push, columns, keys, open: None })
+        Ok(TransientQuery { plan, columns, keys })
     }
 
     fn execute_assert(&self, assert: AssertStatement) -> Result<StatementOutcome> {

@@ -69,13 +69,7 @@ impl LocalQueryRunner {
         let (mut tasks, mut task_by_topic) = (Vec::new(), vec![None; topology.topics().len()]);
         for (id, part) in topology.subtopologies().iter().enumerate() {
             part.sources.iter().for_each(|topic| task_by_topic[*topic] = Some(id));
-            let mut task = Task::new(&topology, id, PartitionId(0), &[], open);
-            // Enable the record cache, which suppresses intermediate updates, unless this is a push query. Other
-            // queries return only their final result.
-            if !query.is_push {
-                task.enable_record_cache();
-            }
-            tasks.push(task);
+            tasks.push(Task::new(&topology, id, PartitionId(0), &[], open));
         }
         let global_stores = GlobalStores::new(&topology, open);
         let (query, in_transit) = (query.clone(), VecDeque::new());

@@ -36,7 +36,6 @@ pub(crate) struct Plan {
     /// For each key column of the result, the expressions that are known to have the same value as that key column.
     /// Like the expressions in `columns`, they are evaluated against the input row.
     pub(crate) keys: Vec<Vec<Expr>>,
-    pub(crate) order_by: Vec<(Expr, bool)>,
     pub(crate) limit: Option<usize>,
     /// The expressions that are evaluated to produce each result row. Columns whose values are already in the record
     /// key are not included.
@@ -208,12 +207,6 @@ fn plan_select(relation: Relation, sources: &dyn SourceResolver, select: &Select
     {
         return Err(SqlError::requires_stream(*first, "a table function"));
     }
-    let mut order_by = Vec::new();
-    for (by, descends) in &select.order_by {
-        let column = resolve_order_by(&columns, by)?;
-        let by = column.map_or_else(|| Compiler::new(&relation.columns, types, clock).compile(by), Ok)?;
-        order_by.push((by, *descends));
-    }
     let keys = match &partition {
         Some(by) => by.iter().map(|one| vec![one.clone()]).collect(),
         None => relation
@@ -231,7 +224,6 @@ fn plan_select(relation: Relation, sources: &dyn SourceResolver, select: &Select
         partition,
         columns,
         keys,
-        order_by,
         limit: select.limit,
         output_exprs: Vec::new(),
         skipped_record_count: Arc::default(),
@@ -244,16 +236,6 @@ fn is_grouped(select: &Select) -> bool {
         SelectItem::Wildcard | SelectItem::QualifiedWildcard(_) => false,
     });
     has_calls || select.having.is_some() || select.distinct || !select.group_by.is_empty()
-}
-
-/// Resolves an `ORDER BY` item that refers to a result column by name or by 1-based position.
-fn resolve_order_by(columns: &[ResultColumn], by: &Expression) -> Result<Option<Expr>> {
-    let found = match &by.kind {
-        Written::Column { table: None, name } => columns.iter().find(|column| column.name == *name),
-        Written::Int(number) => Some(&columns[position_to_index(by.pos, *number, columns.len())?]),
-        _ => None,
-    };
-    Ok(found.map(|column| column.value.clone()))
 }
 
 /// Converts a 1-based column position to an index.

@@ -1,21 +1,16 @@
 //! Executable queries: persistent queries, which write to a topic, and transient queries, which return results to a
 //! client.
 
-use crate::ast::{ExpressionKind as Written, Select};
-use crate::error::SqlError;
 use crate::expr::Expr;
 use crate::formats::SerdeLayout;
 use crate::planner::build::{
     MaybeWindowedKey, Partitioning, ResultSink, SerializedKey, add_plan_to_topology, append_window,
 };
-use crate::planner::catalog::Catalog;
 use crate::planner::plan::{Plan, VALUE_INDEX_LAYOUT, empty_row};
 use crate::planner::reader::{KeyRowDecoder, extract_timestamp, split_window_suffix};
 use crate::source::{KeyWindowType, Source, TimeColumn};
 use crate::types::Type;
 use crate::value::{Row, Value};
-use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use streams_dsl::{Datum, Headers, Invalid, KStream, Processor, ProcessorContext, Record, StreamsBuilder, Topology};
 use types::Timestamp;
@@ -275,28 +270,15 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for WriteRows {
     }
 }
 
-/// A transient query, whose results are returned to a client.
+/// A transient query (`EMIT CHANGES`), whose results are returned to a client. It keeps running and processes new
+/// records after it has read the existing ones.
 #[derive(Debug)]
 pub struct TransientQuery {
     pub(crate) plan: Plan,
-    /// Whether this is a push query, which keeps running and processes new records after it has read the existing ones.
-    pub is_push: bool,
     /// The column names and types.
     pub columns: Vec<(String, Type)>,
     /// For each column, whether it is part of the table's key. All false for streams.
     pub keys: Vec<bool>,
-    /// The information needed to plan the query again after its subqueries have run. `None` if no subqueries need to
-    /// run first.
-    pub(crate) open: Option<Box<UnresolvedQuery>>,
-}
-
-/// A query with subqueries that have not been evaluated yet.
-#[derive(Debug)]
-pub(crate) struct UnresolvedQuery {
-    pub(crate) select: Select,
-    pub(crate) catalog: Catalog,
-    /// The subqueries, in statement order.
-    pub(crate) inner: Vec<Arc<TransientQuery>>,
 }
 
 /// A result row, or the deletion of one.
@@ -304,7 +286,7 @@ pub(crate) struct UnresolvedQuery {
 pub struct ResultUpdate {
     /// The key that identifies a table row.
     pub key: Option<Vec<u8>>,
-    /// The selected columns followed by the `ORDER BY` values. `None` for a deletion.
+    /// The selected columns. A deleted table row has only its key columns; any other deletion is `None`.
     pub row: Option<Row>,
     /// The result's timestamp.
     pub timestamp: Timestamp,
@@ -317,11 +299,7 @@ impl TransientQuery {
     /// Returns the input topics, including those of subqueries.
     #[must_use]
     pub fn topics(&self) -> Vec<String> {
-        let inner = self.subqueries().iter().flat_map(|inner| inner.topics());
-        let mut topics: Vec<String> = self.plan.relation.topics().into_iter().chain(inner).collect();
-        let mut seen = BTreeSet::new();
-        topics.retain(|topic| seen.insert(topic.clone()));
-        topics
+        self.plan.relation.topics()
     }
 
     /// Returns whether the query uses a topic only for lookups, either as the table side of a join or in a subquery.
@@ -329,34 +307,6 @@ impl TransientQuery {
     #[must_use]
     pub fn is_lookup_only(&self, topic: &str) -> bool {
         !self.plan.relation.is_triggered_by_topic(topic)
-    }
-
-    /// Returns the subqueries. Evaluate them first, then pass their rows to [`TransientQuery::with_subquery_results`]
-    /// to get the query to run.
-    #[must_use]
-    pub fn subqueries(&self) -> &[Arc<TransientQuery>] {
-        self.open.as_ref().map_or(&[], |open| &open.inner)
-    }
-
-    /// Returns this query with each of its [`TransientQuery::subqueries`] replaced by the corresponding entry of
-    /// `rows`.
-    ///
-    /// # Errors
-    ///
-    /// Fails if a scalar subquery returned more than one row.
-    pub fn with_subquery_results(&self, rows: Vec<Vec<Vec<Value>>>) -> Result<TransientQuery, SqlError> {
-        let open = self.open.as_ref().expect("the query should have unresolved subqueries");
-        let mut select = open.select.clone();
-        let mut known = open.inner.iter().zip(rows);
-        select.for_each_subquery(&mut |one| {
-            if let Some((inner, rows)) = known.next() {
-                let values = rows.into_iter().filter_map(|row| row.into_iter().next()).collect();
-                one.kind = Written::SubqueryResult(values, inner.columns[0].1.clone());
-            }
-        });
-        let mut transient = open.catalog.plan_resolved_transient(&select)?;
-        transient.plan.skipped_record_count = Arc::clone(&self.plan.skipped_record_count);
-        Ok(transient)
     }
 
     /// Returns whether the result is a table, in which a later row replaces any earlier row with the same key.
@@ -375,13 +325,6 @@ impl TransientQuery {
     #[must_use]
     pub fn skipped(&self) -> streams_dsl::SkipCounts {
         self.plan.skipped_record_count.counts()
-    }
-
-    /// Returns whether result rows can be sent to the client as soon as they are produced. This is possible only if no
-    /// row can be replaced by a later one and the rows need no sorting.
-    #[must_use]
-    pub fn can_stream_results(&self) -> bool {
-        self.is_push || !self.is_table() && self.plan.order_by.is_empty()
     }
 
     /// Returns the `LIMIT`, if any.
@@ -404,13 +347,7 @@ impl TransientQuery {
                 &self.plan,
                 // One task reads all partitions of a topic.
                 Partitioning::SinglePartition,
-                QueryResultSink {
-                    columns,
-                    keys,
-                    window: self.plan.windowing(),
-                    is_push: self.is_push,
-                    is_table: self.is_table(),
-                },
+                QueryResultSink { columns, keys, window: self.plan.windowing(), is_table: self.is_table() },
             );
         })
     }
@@ -432,48 +369,12 @@ impl TransientQuery {
         let row = value.and_then(|value| Row::decode(value).ok());
         (topic == TransientQuery::OUTPUT_TOPIC).then(|| ResultUpdate { key: key.map(<[u8]>::to_vec), row, timestamp })
     }
-
-    /// Computes the final result rows from all of the query's updates, which must be in arrival order. Applies
-    /// `ORDER BY` and `LIMIT`.
-    #[must_use]
-    pub fn final_rows(&self, results: Vec<ResultUpdate>) -> Vec<Vec<Value>> {
-        let width = self.columns.len();
-        let mut rows: Vec<Vec<Value>> = Vec::new();
-        if self.is_table() {
-            let mut known: BTreeMap<Option<Vec<u8>>, Vec<Value>> = BTreeMap::new();
-            for ResultUpdate { key, row, .. } in results {
-                match row {
-                    Some(Row(row)) => drop(known.insert(key, row)),
-                    None => drop(known.remove(&key)),
-                }
-            }
-            rows.extend(known.into_values());
-            if rows.is_empty() {
-                rows.extend(self.plan.empty_input_row());
-            }
-        } else {
-            rows.extend(results.into_iter().filter_map(|result| result.row.map(|row| row.0)));
-        }
-        if !self.plan.order_by.is_empty() {
-            rows.sort_by(|a, b| {
-                let by = self.plan.order_by.iter().enumerate().map(|(at, (_, descends))| {
-                    let order = a[width + at].cmp(&b[width + at]);
-                    if *descends { order.reverse() } else { order }
-                });
-                by.fold(Ordering::Equal, Ordering::then)
-            });
-        }
-        rows.truncate(self.plan.limit.unwrap_or(usize::MAX));
-        rows.iter_mut().for_each(|row| row.truncate(width));
-        rows
-    }
 }
 
 struct QueryResultSink {
     columns: Vec<Expr>,
     keys: KeyRowDecoder,
     window: Option<KeyWindowType>,
-    is_push: bool,
     is_table: bool,
 }
 
@@ -495,7 +396,7 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for ResultRowProcessor {
         context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
         record: Record<'_, K, Option<Row>>,
     ) -> Result<(), StreamsTaskError> {
-        let QueryResultSink { columns, keys, window, is_push, is_table } = &*self.0;
+        let QueryResultSink { columns, keys, window, is_table } = &*self.0;
         let key = record.key.map(|key| match (*window, key.window()) {
             (Some(windowing), Some(window)) => append_window(key.key().clone(), windowing, window),
             _ => key.key().clone(),
@@ -507,7 +408,7 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for ResultRowProcessor {
         let result = match record.value {
             Some(Row(found)) => Some(row(found)),
             // A push query reports a deletion as a row with only its key columns set.
-            None if *is_push && *is_table => key.as_ref().and_then(|key| keys.decode_row(key)).map(|found| row(&found)),
+            None if *is_table => key.as_ref().and_then(|key| keys.decode_row(key)).map(|found| row(&found)),
             None => None,
         };
         context.forward_with_timestamp(&key, &result.transpose()?, record.timestamp, Headers::NONE)

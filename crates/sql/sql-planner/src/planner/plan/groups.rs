@@ -1,6 +1,6 @@
 //! Plans `GROUP BY` and aggregate functions.
 
-use super::{GroupByStep, Plan, SelectList, VALUE_INDEX_LAYOUT, empty_row, position_to_index, resolve_order_by};
+use super::{GroupByStep, Plan, SelectList, VALUE_INDEX_LAYOUT, empty_row, position_to_index};
 use crate::aggregates::{self, AggregateCall, ValueIndex};
 use crate::ast::{Emit, Expression, ExpressionKind as Written, Select, WindowKind};
 use crate::compile::{CallResolver, Compiler, cast_to};
@@ -314,11 +314,6 @@ pub(super) fn plan_grouped(
         if is_condition { compiler.compile_condition(written) } else { compiler.compile(written) }
     };
     let having = select.having.as_ref().map(|having| over_groups(having, true)).transpose()?;
-    let mut order_by = Vec::new();
-    for (one, descends) in &select.order_by {
-        let column = resolve_order_by(&columns, one)?;
-        order_by.push((column.map_or_else(|| over_groups(one, false), Ok)?, *descends));
-    }
     let having = match is_table && !is_persistent && select.emit.is_none() && !group_exprs.is_empty() {
         true => Some(grouping.exclude_empty_groups(select.pos, having)?),
         false => having,
@@ -339,7 +334,6 @@ pub(super) fn plan_grouped(
         partition: None,
         columns,
         keys,
-        order_by,
         limit: select.limit,
         output_exprs,
         skipped_record_count,

@@ -8,15 +8,17 @@
 use schema_formats::SchemaType;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use sql_batch::{BatchEngine, BoundedQuery, EngineOptions, MemoryTopicReader, StatementContext};
+use sql_planner::{
+    Catalog, InsertedRecord, KeyWindowType, PersistentQuery, SchemaToRegister, Source, SqlError, StatementOutcome,
+    TestRegistry, TransientQuery, Type, Value,
+};
 use std::collections::{BTreeMap, HashMap};
 use std::io::{BufRead, Write};
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use streams_dsl::{Headers, TestDriver, TestRecord};
-use thalweg_sql_planner::{
-    Catalog, InsertedRecord, KeyWindowType, PersistentQuery, SchemaToRegister, Source, StatementOutcome, TestRegistry,
-    TransientQuery, Type,
-};
+use tokio::runtime::Runtime;
 
 #[derive(Deserialize)]
 struct Case<'a> {
@@ -139,6 +141,72 @@ fn main() {
     }
 }
 
+const MEMORY_LIMIT_BYTES: usize = 256 << 20;
+
+static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().expect("the runtime should start")
+});
+static ENGINE: LazyLock<BatchEngine> = LazyLock::new(|| {
+    BatchEngine::new(EngineOptions {
+        threads: 1,
+        memory_limit_bytes: MEMORY_LIMIT_BYTES,
+        spill_dir: None,
+        max_spill_bytes: 0,
+    })
+});
+
+/// A query without `EMIT`, which runs on DataFusion.
+struct PullQuery {
+    query: BoundedQuery,
+    reader: Arc<MemoryTopicReader>,
+    /// For each column, whether it belongs to the key. ksqlDB marks those columns in the result's schema.
+    keys: Vec<bool>,
+}
+
+enum Select {
+    Push(Arc<TransientQuery>),
+    Pull(PullQuery),
+}
+
+/// Executes a statement other than a query, or plans a query and adds it to `selects`.
+fn execute(
+    catalog: &mut Catalog,
+    statement: &str,
+    selects: &mut Vec<Select>,
+) -> Result<Option<StatementOutcome>, SqlError> {
+    let text = catalog.substitute_variables(statement)?;
+    let tokens: Vec<_> = sql_planner::scan_tokens(&text).collect();
+    if !tokens.first().is_some_and(|first| first.is("SELECT")) || tokens.iter().any(|token| token.is("EMIT")) {
+        return catalog.execute(statement).map(|outcome| match outcome {
+            StatementOutcome::RunTransientQuery(query) => {
+                selects.push(Select::Push(query));
+                None
+            }
+            other => Some(other),
+        });
+    }
+    let reader = Arc::new(MemoryTopicReader::default());
+    let context = StatementContext {
+        sources: catalog.sources().cloned().collect(),
+        reader: reader.clone(),
+        memory_limit_bytes: MEMORY_LIMIT_BYTES,
+        timeout: None,
+        user: "judge".to_owned(),
+    };
+    let query = RUNTIME.block_on(ENGINE.plan(&text, context)).map_err(|error| SqlError {
+        is_unsupported: error.sqlstate == "0A000",
+        message: error.message,
+        pos: 0,
+        missing_source_name: None,
+    })?;
+    let keys = match catalog.execute(&format!("{}\nEMIT CHANGES", text.trim_end().trim_end_matches(';'))) {
+        Ok(StatementOutcome::RunTransientQuery(push)) => push.keys.clone(),
+        _ => Vec::new(),
+    };
+    selects.push(Select::Pull(PullQuery { query, reader, keys }));
+    Ok(None)
+}
+
 fn run_case(case: &Case<'_>) -> CaseResult {
     let registry = match registry_for_case(case) {
         Ok(registry) => Arc::new(registry),
@@ -153,14 +221,16 @@ fn run_case(case: &Case<'_>) -> CaseResult {
     let (mut queries, mut selects, mut expected) = (Vec::new(), Vec::new(), Vec::new());
     let (mut topics, mut written) = (RecordsByTopic::default(), Vec::new());
     for (at, text) in case.sql.iter().enumerate() {
-        for (_, statement) in thalweg_sql_planner::split_statements(text) {
-            let outcome = catalog.execute(statement);
+        for (_, statement) in sql_planner::split_statements(text) {
+            let mut planned = Vec::new();
+            let outcome = execute(&mut catalog, statement, &mut planned).transpose();
+            selects.extend(planned.into_iter().map(|select| (at, select)));
+            let Some(outcome) = outcome else { continue };
             for source in catalog.sources() {
                 registry.register_if_absent(source).expect("the derived schemas should be valid");
             }
             match outcome {
                 Ok(StatementOutcome::StartPersistentQuery(query)) => queries.push((at, query)),
-                Ok(StatementOutcome::RunTransientQuery(select_query)) => selects.push((at, select_query)),
                 Ok(StatementOutcome::Insert(InsertedRecord { topic, key, value, timestamp })) => {
                     let timestamp = types::Timestamp(timestamp.unwrap_or(0));
                     written.push(topic.clone());
@@ -203,9 +273,7 @@ fn run_case(case: &Case<'_>) -> CaseResult {
     });
     let sources = catalog.sources().map(|source| (source.name.clone(), describe_source(source))).collect();
     let mut query_outputs: Vec<Option<QueryOutput>> = case.sql.iter().map(|_| None).collect();
-    for (at, select_query) in &selects {
-        query_outputs[*at] = Some(topics.run_select(select_query));
-    }
+    selects.into_iter().for_each(|(at, select)| query_outputs[at] = topics.run_select(select));
     CaseResult { out: out.collect(), sources, answers: query_outputs, ..CaseResult::default() }
 }
 
@@ -264,7 +332,29 @@ impl RecordsByTopic {
         mismatches
     }
 
-    fn run_select(&self, select_query: &TransientQuery) -> QueryOutput {
+    /// Returns the result of a query, or `None` if it fails.
+    fn run_select(&self, select: Select) -> Option<QueryOutput> {
+        let PullQuery { query, reader, keys } = match select {
+            Select::Push(query) => return Some(self.run_push_query(&query)),
+            Select::Pull(query) => query,
+        };
+        for (topic, _, record) in self.records_in_order(&query.topics()) {
+            reader.push(&topic, 0, record.timestamp.0, record.key.as_deref(), record.value.as_deref());
+        }
+        let columns = query.columns().iter().map(|one| (one.stored_name.clone(), sql_batch::sql_type(&one.data_type)));
+        let (columns, mut rows): (Vec<(String, Type)>, Vec<Vec<Value>>) = (columns.collect(), Vec::new());
+        let mut running = query.execute();
+        while let Some(batch) = RUNTIME.block_on(running.next_batch()).ok()? {
+            let arrays = batch.columns().iter().map(|array| sql_batch::array_to_values(array.as_ref()).ok());
+            let arrays: Vec<Vec<Value>> = arrays.collect::<Option<_>>()?;
+            rows.extend(
+                (0..batch.num_rows()).map(|at| arrays.iter().map(|array| array[at].clone()).collect::<Vec<_>>()),
+            );
+        }
+        Some(query_output(&columns, &keys, &rows, "Query Completed"))
+    }
+
+    fn run_push_query(&self, select_query: &TransientQuery) -> QueryOutput {
         let mut driver = TestDriver::new(&select_query.topology().expect("an accepted plan should build"));
         for (topic, _, record) in self.records_in_order(&select_query.topics()) {
             driver.pipe_record(&topic, record).expect("the query should process every record");
@@ -273,31 +363,26 @@ impl RecordsByTopic {
         let found = found.filter_map(|TestRecord { key, value, timestamp, .. }| {
             select_query.decode_output_record(TransientQuery::OUTPUT_TOPIC, key.as_deref(), value.as_deref(), timestamp)
         });
-        let rows = if select_query.is_push {
-            let rows = found.filter_map(|found| found.row.map(|row| row.0));
-            rows.take(select_query.limit().unwrap_or(usize::MAX)).collect()
-        } else {
-            select_query.final_rows(found.collect())
-        };
+        let rows = found.filter_map(|found| found.row.map(|row| row.0));
+        let rows: Vec<Vec<Value>> = rows.take(select_query.limit().unwrap_or(usize::MAX)).collect();
         let end = if select_query.limit().is_some_and(|limit| rows.len() == limit) {
             "Limit Reached"
         } else {
             "Query Completed"
         };
-        let cells = |row: &Vec<thalweg_sql_planner::Value>| {
-            select_query
-                .columns
-                .iter()
-                .zip(row)
-                .map(|((_, ty), value)| raw_json(thalweg_sql_planner::to_json(value, ty)))
-                .collect()
-        };
-        let column = |((name, ty), is_key): (&(String, Type), &bool)| {
-            format!("`{name}` {ty}{}", if *is_key && !select_query.is_push { " KEY" } else { "" })
-        };
-        let schema: Vec<String> = select_query.columns.iter().zip(&select_query.keys).map(column).collect();
-        QueryOutput { schema: schema.join(", "), rows: rows.iter().map(cells).collect(), end }
+        query_output(&select_query.columns, &[], &rows, end)
     }
+}
+
+fn query_output(columns: &[(String, Type)], keys: &[bool], rows: &[Vec<Value>], end: &'static str) -> QueryOutput {
+    let cells = |row: &Vec<Value>| {
+        columns.iter().zip(row).map(|((_, ty), value)| raw_json(sql_planner::to_json(value, ty))).collect()
+    };
+    let column = |(at, (name, ty)): (usize, &(String, Type))| {
+        format!("`{name}` {ty}{}", if keys.get(at) == Some(&true) { " KEY" } else { "" })
+    };
+    let schema: Vec<String> = columns.iter().enumerate().map(column).collect();
+    QueryOutput { schema: schema.join(", "), rows: rows.iter().map(cells).collect(), end }
 }
 
 fn raw_json(json: String) -> Box<RawValue> {
@@ -313,8 +398,8 @@ fn encode_input(input: &JsonInputRecord<'_>, source: &Source) -> TestRecord {
         }
         key.extend_from_slice(&start.to_be_bytes());
     }
-    let bytes = |text: &String| match thalweg_sql_planner::from_json(&format!("{text:?}"), &Type::Bytes) {
-        Some(thalweg_sql_planner::Value::Bytes(bytes)) => Some(bytes.to_vec()),
+    let bytes = |text: &String| match sql_planner::from_json(&format!("{text:?}"), &Type::Bytes) {
+        Some(Value::Bytes(bytes)) => Some(bytes.to_vec()),
         _ => None,
     };
     let headers = input.h.iter().map(|(name, value)| (name.clone(), value.as_ref().and_then(bytes))).collect();
@@ -335,8 +420,7 @@ fn decode_output(topic: &str, source: &Source, record: &TestRecord) -> JsonOutpu
         });
     }
     let base64 = |value: &Vec<u8>| {
-        let formatted =
-            thalweg_sql_planner::to_json(&thalweg_sql_planner::Value::Bytes(value.as_slice().into()), &Type::Bytes);
+        let formatted = sql_planner::to_json(&Value::Bytes(value.as_slice().into()), &Type::Bytes);
         formatted.trim_matches('"').to_owned()
     };
     let json = |text: Option<String>| raw_json(text.unwrap_or_else(|| "null".to_owned()));
