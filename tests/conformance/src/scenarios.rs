@@ -43,6 +43,7 @@ mod schema_races;
 mod schemas;
 mod service_supervision;
 mod share_tools;
+mod sql_service;
 pub(crate) mod table;
 mod tiered_storage;
 mod transaction_commands;
@@ -199,6 +200,8 @@ pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
         service_supervision::services_restart_and_exit_with_node,
     ),
     ("services_over_their_memory_limit_are_restarted", service_supervision::memory_limit),
+    ("sql_postgres_port_runs_every_kind_of_statement", sql_service::postgres_port_runs_statements),
+    ("sql_over_http_applies_settings_and_exports", sql_service::http_applies_settings_and_exports),
     ("services_free_the_postgres_sessions_of_dead_clients", service_supervision::postgres_sessions),
     ("services_with_an_invalid_config_fail_startup", service_supervision::invalid_service_configs),
     ("services_authorize_the_callers_host", permissions::host_acls_apply),

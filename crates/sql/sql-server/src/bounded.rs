@@ -42,8 +42,8 @@ pub(crate) struct BoundedResources {
 
 impl BoundedResources {
     /// Creates the resources of a standalone session. It has no export store, and spills to the temporary directory.
-    pub(crate) fn standalone(statement_memory_bytes: usize) -> BoundedResources {
-        let options = QueryOptions { statement_memory_bytes, ..QueryOptions::default() };
+    pub(crate) fn standalone() -> BoundedResources {
+        let options = QueryOptions { statement_memory_bytes: usize::MAX, ..QueryOptions::default() };
         BoundedResources::new(&options, std::env::temp_dir(), None)
     }
 

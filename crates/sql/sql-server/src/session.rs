@@ -70,7 +70,7 @@ impl Session {
     /// Creates a standalone session, whose declarations exist only in this process.
     #[must_use]
     pub fn new(client: Client, catalog: Catalog, timeouts: QueryTimeouts) -> Session {
-        Session::with_resources(client, catalog, timeouts, Arc::new(BoundedResources::standalone(usize::MAX)))
+        Session::with_resources(client, catalog, timeouts, Arc::new(BoundedResources::standalone()))
     }
 
     fn with_resources(
@@ -81,12 +81,6 @@ impl Session {
     ) -> Session {
         let user_name = "thalweg".to_owned();
         Session { catalog, client, timeouts, engine: None, permissions: None, registry: None, bounded, user_name }
-    }
-
-    /// Lowers the memory that the bounded queries of a standalone session may use, in bytes.
-    #[must_use]
-    pub fn with_memory_limit(self, bytes: usize) -> Session {
-        Session { bounded: Arc::new(BoundedResources::standalone(bytes)), ..self }
     }
 
     /// Uses a remote schema registry for the streams and tables declared from now on.

@@ -149,7 +149,8 @@ pub(super) fn memory_limit(context: &ScenarioContext<'_>) -> Result<(), TestErro
     run(&mut node.build_command("topic create wide"), CLIENT_DEADLINE)?;
     run(node.build_command("produce wide").arg(context.path("rows")), CLIENT_DEADLINE)?;
     node.await_service_up("sql", 0)?;
-    let query = r#"{"ksql": "SELECT k, COUNT(*) AS n FROM wide GROUP BY k;"}"#;
+    // The state of a continuous query is not subject to the memory limit of a statement.
+    let query = r#"{"ksql": "SELECT k, COUNT(*) AS n FROM wide GROUP BY k EMIT CHANGES LIMIT 2000;"}"#;
     let curl = ["-sS", "-o", "/dev/null", "-d", query, &format!("http://{}/query", node.sql)];
     run_unchecked(Command::new("curl").args(curl), CLIENT_DEADLINE)?;
     let (_, report) = node.await_service_up("sql", 1)?;
