@@ -605,6 +605,14 @@ fn text_to_literal(text: Option<&str>, ty: PgType, is_typed: bool) -> Option<Str
     })
 }
 
+/// Returns the equivalent of `= ANY(array)` for an array of unknown type in text format. Its elements become untyped
+/// literals, which take the type of the value that they are compared with.
+pub(crate) fn array_to_comparison(text: &str) -> Option<String> {
+    let items = array_items(text)?.into_iter().map(|item| text_to_literal(item.as_deref(), PgType::UNKNOWN, false));
+    let items = items.collect::<Option<Vec<String>>>()?;
+    Some(if items.is_empty() { "= ANY(ARRAY[])".to_owned() } else { format!(" IN ({})", items.join(", ")) })
+}
+
 /// Returns a placeholder of a type, for describing a statement's columns before its parameters are bound.
 pub(crate) fn placeholder_literal(ty: PgType, is_typed: bool) -> Option<String> {
     let text = match ty {

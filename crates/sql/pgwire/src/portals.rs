@@ -47,7 +47,11 @@ impl Connection {
                 break;
             }
         }
-        let text = template.fill(|number| literals.get(number).cloned());
+        let untyped_list = |number: usize| {
+            let is_untyped = parameter_type_oids.get(number).is_none_or(|oid| *oid == 0);
+            datum::array_to_comparison(std::str::from_utf8(values.get(number).copied()??).ok().filter(|_| is_untyped)?)
+        };
+        let text = template.fill_with_lists(|number| literals.get(number).cloned(), untyped_list);
         let Some(text) = text.filter(|_| bytes <= MESSAGE_BYTES_MAX) else {
             self.send_error("54000", "the statement with its parameters is larger than 1 MiB", None);
             return Ok(());
@@ -147,10 +151,18 @@ impl Connection {
 /// The text of a prepared statement, with the positions of its parameter references, such as `$1`.
 pub(super) struct StatementTemplate<'a> {
     text: &'a str,
-    /// The byte range and the zero-based number of each reference outside quotes and comments.
-    references: Vec<(Range<usize>, usize)>,
+    /// The references outside quotes and comments.
+    references: Vec<ParameterReference>,
     /// Whether the statement is in PostgreSQL's dialect, in which parameters are cast to their types.
     is_typed: bool,
+}
+
+struct ParameterReference {
+    /// The zero-based number of the parameter.
+    number: usize,
+    range: Range<usize>,
+    /// The range of `= ANY($1)`, if the reference is written in that way.
+    comparison: Option<Range<usize>>,
 }
 
 impl<'a> StatementTemplate<'a> {
@@ -165,27 +177,50 @@ impl<'a> StatementTemplate<'a> {
             (line, column) = if ch == '\n' { (line + 1, 1) } else { (line, column + 1) };
             position
         });
-        let references = tokens.iter().filter_map(|token| {
-            let Token::Placeholder(name) = &token.token else { return None };
+        let significant = tokens.iter().filter(|token| !matches!(token.token, Token::Whitespace(_)));
+        let located: Vec<(&Token, usize)> = significant
+            .map_while(|token| {
+                let start = (token.span.start.line, token.span.start.column);
+                Some((&token.token, positions.find(|(_, line, column)| (*line, *column) == start)?.0))
+            })
+            .collect();
+        let reference = |(at, (token, offset)): (usize, &(&Token, usize))| {
+            let Token::Placeholder(name) = token else { return None };
             let number = name.strip_prefix('$')?.parse::<usize>().ok()?.checked_sub(1)?;
-            let start = token.span.start;
-            let (offset, ..) = positions.find(|(_, line, column)| (*line, *column) == (start.line, start.column))?;
-            text[offset..].starts_with(name.as_str()).then(|| (offset..offset + name.len(), number))
-        });
-        let references = references.collect();
-        let first = tokens.iter().map(|token| &token.token).find(|token| !matches!(token, Token::Whitespace(_)));
-        let is_change =
-            matches!(first, Some(Token::Word(word)) if matches!(word.keyword, Keyword::INSERT | Keyword::CREATE));
+            let comparison = match located.get(at.saturating_sub(3)..at + 2) {
+                Some([(Token::Eq, start), (Token::Word(word), _), (Token::LParen, _), _, (Token::RParen, end)]) => {
+                    (word.keyword == Keyword::ANY).then(|| *start..*end + 1)
+                }
+                _ => None,
+            };
+            let range = *offset..*offset + name.len();
+            (text.get(range.clone()) == Some(name.as_str())).then_some(ParameterReference { number, range, comparison })
+        };
+        let references = located.iter().enumerate().filter_map(reference).collect();
+        let is_change = matches!(
+            located.first(),
+            Some((Token::Word(word), _)) if matches!(word.keyword, Keyword::INSERT | Keyword::CREATE)
+        );
         StatementTemplate { text, references, is_typed: !is_change }
     }
 
     /// Replaces each reference for which `literal` returns a value. Returns `None` if the result is too large.
     pub(super) fn fill(&self, literal: impl Fn(usize) -> Option<String>) -> Option<String> {
+        self.fill_with_lists(literal, |_| None)
+    }
+
+    /// Works like [`StatementTemplate::fill`], but replaces all of `= ANY($1)` if `list` returns a value.
+    fn fill_with_lists(
+        &self,
+        literal: impl Fn(usize) -> Option<String>,
+        list: impl Fn(usize) -> Option<String>,
+    ) -> Option<String> {
         let (mut output, mut copied) = (String::new(), 0);
-        for (range, number) in &self.references {
-            let Some(literal) = literal(*number) else { continue };
+        for ParameterReference { number, range, comparison } in &self.references {
+            let whole = comparison.as_ref().and_then(|range| Some((range, list(*number)?)));
+            let Some((range, replacement)) = whole.or_else(|| Some((range, literal(*number)?))) else { continue };
             output.push_str(&self.text[copied..range.start]);
-            output.push_str(&literal);
+            output.push_str(&replacement);
             copied = range.end;
             if output.len() > MESSAGE_BYTES_MAX {
                 return None;
@@ -196,6 +231,6 @@ impl<'a> StatementTemplate<'a> {
 
     /// Returns the highest parameter number.
     fn parameter_count(&self) -> usize {
-        self.references.iter().map(|(_, number)| number + 1).max().unwrap_or(0)
+        self.references.iter().map(|reference| reference.number + 1).max().unwrap_or(0)
     }
 }

@@ -137,7 +137,8 @@ impl Query {
     /// Compiles a query.
     ///
     /// # Errors
-    /// Returns an error if the text is not a valid query, reads a user relation, or refers to something that does not exist.
+    /// Returns an error if the text is not a valid query, reads a user relation, or refers to something that does not
+    /// exist.
     pub fn new(text: &str, catalog: &Catalog) -> std::result::Result<Query, PgError> {
         let Some(query) = parse(text)? else { return query_error("0A000", "only SELECT is supported here") };
         Ok(Query { node: Compiler::new(catalog).compile_query(&query, None)? })

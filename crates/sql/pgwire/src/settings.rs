@@ -1,4 +1,5 @@
-//! The settings of a session. A value that would have no effect, although it changes results in PostgreSQL, is rejected.
+//! The settings of a session. A value that would have no effect, although it changes results in PostgreSQL, is
+//! rejected.
 
 use crate::error::{Result, query_error, unsupported_error};
 use std::collections::BTreeMap;

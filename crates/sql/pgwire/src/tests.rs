@@ -272,3 +272,13 @@ fn set_config_changes_a_setting_or_fails() {
     assert_eq!(run("SELECT set_config('search_path', 'other', false)", false), Err("0A000"));
     assert_eq!(settings.get("application_name"), Some("a"));
 }
+
+#[test]
+fn untyped_array_parameter_becomes_a_list() {
+    let mut connection = new_connection();
+    connection.receive(&encode_message(b'P', b"\0SELECT id=any( $1 ), $1\0\0\0"));
+    connection.receive(&encode_message(b'B', b"\0\0\0\0\0\x01\0\0\0\x05{1,2}\0\0"));
+    connection.receive(&encode_message(b'E', b"\0\0\0\0\0"));
+    let expected = "SELECT id IN ('1', '2'), '{1,2}'".to_owned();
+    assert_eq!(connection.next_request(), Ok(Some(FrontendRequest::Execute(expected))));
+}

@@ -125,7 +125,7 @@ impl CopyStatement {
             }
             OutputFormat::Text | OutputFormat::Binary => Err(Error::query(
                 "0A000",
-                "the formats text and binary are available only with STDOUT on the Postgres port; use parquet, csv or json",
+                "text and binary work only with STDOUT on the Postgres port; use parquet, csv or json",
             )),
         }
     }

@@ -18,9 +18,7 @@ const MAX_NAME_BYTES: usize = 512;
 #[derive(Debug, thiserror::Error)]
 pub enum ExportError {
     /// The name could leave the store's prefix, or is not portable between stores.
-    #[error(
-        "invalid name; use a relative path of letters, digits and the characters _-=. in which no part starts with a dot"
-    )]
+    #[error("invalid name; use a relative path of letters, digits and _-=. in which no part starts with a dot")]
     InvalidName,
     /// An object with this name exists, and the caller did not ask to overwrite it.
     #[error("the object already exists; use another name or the option OVERWRITE")]

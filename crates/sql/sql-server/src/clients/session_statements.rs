@@ -131,7 +131,8 @@ fn parse_sleep<'a>(mut tokens: Tokens<'_>) -> Option<SessionStatement<'a>> {
     (tokens.eat(")") && tokens.is_at_end()).then_some(SessionStatement::Sleep(time))
 }
 
-/// Parses the `SHOW` of one of PostgreSQL's settings. The session shows the others, and listings such as `SHOW STREAMS`.
+/// Parses the `SHOW` of one of PostgreSQL's settings. The session shows the others, and listings such as `SHOW
+/// STREAMS`.
 fn parse_show<'a>(mut tokens: Tokens<'_>) -> Option<SessionStatement<'a>> {
     tokens.eat("SHOW").then_some(())?;
     let name = match () {

@@ -25,8 +25,8 @@ impl SqlRestServer {
         self.stream_result(&caller, session, result, format).await.map_err(to_rest_error)
     }
 
-    /// Starts a task that streams a result until it ends or the client disconnects. Returns the HTTP response as soon as
-    /// streaming has started, without waiting for the query to finish.
+    /// Starts a task that streams a result until it ends or the client disconnects. Returns the HTTP response as soon
+    /// as streaming has started, without waiting for the query to finish.
     pub(super) async fn stream_result(
         self: Rc<Self>,
         (user, _): &RestCaller,

@@ -1,7 +1,7 @@
 //! The fast path for lookups by key, which are served from a local copy of the table.
 //!
-//! Only one shape qualifies: `SELECT * | column, .. FROM table WHERE key = literal [AND key = literal ..] [LIMIT n]`. It
-//! has no expressions, so its result cannot differ from DataFusion's. Any doubtful case is left to DataFusion.
+//! Only one shape qualifies: `SELECT * | column, .. FROM table WHERE key = literal [AND key = literal ..] [LIMIT n]`.
+//! It has no expressions, so its result cannot differ from DataFusion's. Any doubtful case is left to DataFusion.
 
 use super::Session;
 use super::query::Query;

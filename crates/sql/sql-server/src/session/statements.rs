@@ -62,8 +62,8 @@ pub(crate) enum PlannedStatement {
 impl Session {
     /// Executes one statement of any kind. A query is planned and authorized, and is returned for the caller to run.
     ///
-    /// If the statement reads from a name that is not a declared stream or table but is the name of a topic, the columns
-    /// are inferred from the topic's records.
+    /// If the statement reads from a name that is not a declared stream or table but is the name of a topic, the
+    /// columns are inferred from the topic's records.
     ///
     /// # Errors
     ///
@@ -152,8 +152,8 @@ impl Session {
         Ok(Query::bounded(deadline.run(self.plan_bounded(text, deadline)).await?, deadline))
     }
 
-    /// Plans a query on DataFusion, and checks that the user may read its topics. Streams that are inferred for it exist
-    /// only for this statement.
+    /// Plans a query on DataFusion, and checks that the user may read its topics. Streams that are inferred for it
+    /// exist only for this statement.
     pub(crate) async fn plan_bounded(&self, text: &str, deadline: Deadline) -> Result<BoundedQuery, Error> {
         let mut catalog = self.catalog.clone();
         loop {
