@@ -17,7 +17,7 @@ pub(crate) fn run(root: &Path) -> Result<(), String> {
         steps.print_timings();
         return Err(reason);
     }
-    let checked = test_suite::run_all(&steps, || run_code_checks(&steps));
+    let checked = test_suite::run_all(&steps, || run_code_checks(&steps), || check_documentation(&steps));
     bench::check_regressions(&steps);
     steps.print_timings();
     checked.and(steps.print_test_summary())
@@ -32,15 +32,17 @@ fn run_static_checks(steps: &StepRunner<'_>) -> Result<(), String> {
     steps.run("tidy", &[&this.display().to_string(), "tidy"])
 }
 
-/// Runs the dependency checks and Clippy, builds the guide, and checks the libraries.
+/// Runs the dependency checks and Clippy.
 fn run_code_checks(steps: &StepRunner<'_>) -> Result<(), String> {
     run_cargo_deny(steps)?;
-    steps.run_low_priority("clippy", &["cargo", "clippy", "--workspace", "--all-targets", "--", "-D", "warnings"])?;
-    // A documentation error fails the run, but is no reason to skip the tests.
+    steps.run_low_priority("clippy", &["cargo", "clippy", "--workspace", "--all-targets", "--", "-D", "warnings"])
+}
+
+/// Builds the guide and the API documentation, and checks the libraries.
+fn check_documentation(steps: &StepRunner<'_>) {
     for reason in [book::build(steps), published_crates::check(steps)].into_iter().filter_map(Result::err) {
         steps.record_failure(&reason);
     }
-    Ok(())
 }
 
 /// Runs the cargo-deny checks for licenses, sources and bans. The `advisories` check is skipped for two reasons:

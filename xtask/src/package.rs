@@ -88,7 +88,8 @@ fn compile(root: &Path, target: &str) -> Result<PathBuf, String> {
     if !installed.lines().any(|known| known == target) {
         process::run(root, &["rustup", "target", "add", target])?;
     }
-    let build = ["cargo", "zigbuild", "--profile", "dist", "--locked", "--target", target];
+    let mut build = vec!["cargo", "zigbuild", "--profile", "dist", "--locked", "--target", target];
+    build.extend(EXECUTABLES.iter().flat_map(|name| ["--package", *name]));
     if process::succeeds(root, &["cargo", "zigbuild", "--version"]) {
         process::run(root, &build)?;
     } else {

@@ -1,6 +1,7 @@
 //! `cargo xtask libraries`: checks that the client and the streams library are usable from outside the workspace.
 
 use crate::steps::StepRunner;
+use crate::test_suite::WITH_TEST_FEATURES;
 use std::path::Path;
 
 /// The crates that can be published: the client and streams libraries and their dependencies. `cargo package` fails if
@@ -36,6 +37,8 @@ pub(crate) fn check(steps: &StepRunner<'_>) -> Result<(), String> {
         "--workspace",
         "--no-deps",
         "--lib",
+        // Reuse the dependencies that Clippy has checked.
+        WITH_TEST_FEATURES,
         "--document-private-items",
     ];
     steps.run_low_priority("API documentation", &doc)?;

@@ -24,7 +24,8 @@ use std::process::ExitCode;
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     if words.iter().any(|word| word == "--list") {
-        scenarios::ALL_SCENARIOS.iter().for_each(|(name, _)| println!("{name}"));
+        let filters: Vec<String> = words.iter().filter(|word| *word != "--list").cloned().collect();
+        runner::select_scenarios(scenarios::ALL_SCENARIOS, &filters).iter().for_each(|(name, _)| println!("{name}"));
         return ExitCode::SUCCESS;
     }
     let done = match &words[..] {

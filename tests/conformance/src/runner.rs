@@ -21,13 +21,13 @@ struct ScenarioTotals {
     failed: Vec<&'static str>,
 }
 
-/// Returns the scenarios whose names contain one of `words`, or all if there are none. A leading `--skip NAME` excludes
-/// that scenario.
+/// Returns the scenarios whose names contain one of `words`, or all if there are none. Each leading `--skip WORD`
+/// excludes the scenarios whose names contain `WORD`.
 pub fn select_scenarios<S: Copy>(all: &[(&'static str, S)], words: &[String]) -> Vec<(&'static str, S)> {
     if let [flag, skipped, words @ ..] = words
         && flag == "--skip"
     {
-        return select_scenarios(all, words).into_iter().filter(|(name, _)| name != skipped).collect();
+        return select_scenarios(all, words).into_iter().filter(|(name, _)| !name.contains(skipped.as_str())).collect();
     }
     let is_chosen = |name: &str| words.is_empty() || words.iter().any(|word| name.contains(word.as_str()));
     all.iter().filter(|(name, _)| is_chosen(name)).copied().collect()
@@ -129,5 +129,6 @@ mod tests {
         assert_eq!(select(&["none"]), []);
         assert_eq!(select(&["--skip", "codec_gzip"]), [all[0], all[2]]);
         assert_eq!(select(&["--skip", "codec_gzip", "codec"]), [all[2]]);
+        assert_eq!(select(&["--skip", "gzip", "--skip", "kill"]), [all[2]]);
     }
 }

@@ -86,7 +86,9 @@ impl Options {
                 "--soak" => options.soak_minutes = Some(DEFAULT_SOAK_MINUTES),
                 "--minutes" if options.soak_minutes.is_some() => options.soak_minutes = Some(number()?),
                 "--list" => options.list = true,
-                other if other.starts_with('-') => return fail(format!("unknown option `{other}`")),
+                other if other.starts_with('-') && other != "--skip" => {
+                    return fail(format!("unknown option `{other}`"));
+                }
                 word => options.name_filters.push(word.to_owned()),
             }
         }

@@ -2,6 +2,7 @@
 //! which must be deterministic, may not depend on an async runtime or on crates that make system calls.
 //! Dependencies come from `cargo metadata`, so renamed, optional, build and target-specific dependencies all count.
 //! Dev-dependencies may be in the same layer but not in a higher one, and a pure crate's tests may use impure crates.
+//! Only a few crates may depend on DataFusion, directly or indirectly.
 
 use super::Finding;
 use serde_json::Value;
@@ -30,6 +31,11 @@ const NONDETERMINISTIC_CRATES: &[&str] = &[
     "tokio-util",
     "tracing-subscriber",
 ];
+
+/// The libraries of bounded SQL queries. They take longer to compile than the rest of the workspace.
+const QUERY_ENGINE_LIBRARIES: &[&str] = &["arrow", "datafusion", "parquet"];
+/// The only crates that may depend on [`QUERY_ENGINE_LIBRARIES`] or on each other, even in tests.
+const QUERY_ENGINE_USERS: &[&str] = &["thalweg-sql", "thalweg-sql-batch", "thalweg-sql-server"];
 
 /// The valid `kind` values in `[package.metadata.thalweg]`.
 const CRATE_KINDS: &[&str] = &["pure", "disk", "edge", "bin", DEV_CRATE_KIND];
@@ -96,6 +102,12 @@ fn check_crate(from: &Crate<'_>, crates: &BTreeMap<&str, Crate<'_>>) -> Vec<Find
                 format!("a pure crate must not depend on `{name}`: do I/O in the crate that calls it"),
             ));
         }
+        if includes_query_engine(name) && !QUERY_ENGINE_USERS.contains(&from.name) {
+            findings.push(Finding::new(
+                &at,
+                format!("`{name}` would add DataFusion to this crate's build: only {QUERY_ENGINE_USERS:?} may use it"),
+            ));
+        }
         let (Some(to), Some(from_layer)) = (crates.get(name), from.layer) else { continue };
         let Some(to_layer) = to.layer else {
             if !only_dev {
@@ -118,6 +130,10 @@ fn check_crate(from: &Crate<'_>, crates: &BTreeMap<&str, Crate<'_>>) -> Vec<Find
         }
     }
     findings
+}
+
+fn includes_query_engine(name: &str) -> bool {
+    QUERY_ENGINE_USERS.contains(&name) || QUERY_ENGINE_LIBRARIES.iter().any(|library| name.starts_with(library))
 }
 
 #[cfg(test)]
@@ -186,6 +202,18 @@ mod tests {
             package_json("raft", 2, "pure", &[("telemetry", None)]),
         ]);
         assert_eq!(found, ["a pure crate must not import `telemetry`, which is `edge`"]);
+    }
+
+    #[test]
+    fn only_sql_crates_may_depend_on_datafusion() {
+        let count = |name: &str, dependency: &str| {
+            finding_messages(vec![package_json(name, 9, "bin", &[(dependency, Some("dev"))])]).len()
+        };
+        assert_eq!(count("thalweg-sql-batch", "datafusion"), 0);
+        assert_eq!(count("thalweg-sql", "thalweg-sql-server"), 0);
+        assert_eq!(count("thalweg", "thalweg-sql-planner"), 0);
+        assert_eq!(count("thalweg", "thalweg-sql-server"), 1);
+        assert_eq!(count("fuzz", "datafusion-sql"), 1);
     }
 
     #[test]

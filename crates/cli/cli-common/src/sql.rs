@@ -15,10 +15,12 @@ const SQL_EXECUTABLE_NAME: &str = "thalweg-sql";
 /// Returns the path of `thalweg-sql`: next to this executable, or else on the `PATH`.
 pub fn executable_path() -> Result<PathBuf, Failure> {
     let sibling = std::env::current_exe().ok().map(|this| this.with_file_name(SQL_EXECUTABLE_NAME));
-    sibling.filter(|path| path.is_file()).or_else(|| crate::shell_command::find_on_path(SQL_EXECUTABLE_NAME)).ok_or_else(|| {
+    let found = sibling.filter(|path| path.is_file());
+    found.or_else(|| crate::shell_command::find_on_path(SQL_EXECUTABLE_NAME)).ok_or_else(|| {
+        let profile = if cfg!(debug_assertions) { "" } else { " --release" };
         Failure::msg(format!(
-            "the {SQL_EXECUTABLE_NAME} executable was not found next to thalweg or on the PATH. Packages include it; in a source \
-             tree, `cargo build` builds it"
+            "SQL needs the {SQL_EXECUTABLE_NAME} executable, which was not found next to thalweg or on the PATH. \
+             Packages include it. In a source tree, run `cargo build{profile} -p {SQL_EXECUTABLE_NAME}`"
         ))
     })
 }
