@@ -43,6 +43,7 @@ mod schema_races;
 mod schemas;
 mod service_supervision;
 mod share_tools;
+mod sql_front_ends;
 mod sql_service;
 pub(crate) mod table;
 mod tiered_storage;
@@ -208,6 +209,8 @@ pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
     ("services_enforce_acls_on_schema_aliases_and_references", permissions::schema_acls_apply),
     ("services_authorize_queries_as_their_author", permissions::query_acls_apply),
     ("services_apply_or_reject_topic_options_in_sql_statements", permissions::sql_topic_options_apply),
+    ("sql_front_ends_return_the_same_rows", sql_front_ends::return_the_same_rows),
+    ("sql_shell_and_console_act_as_their_user", permissions::sql_shell_and_console_act_as_user),
     ("http_services_serve_openapi_and_server_sent_events", http::sse_and_openapi),
     ("tiered_records_survive_a_failing_s3_and_their_topics_deletion", tiered_storage::works_with_flaky_s3),
     ("tiered_records_are_read_from_azure", tiered_storage::works_with_azure),

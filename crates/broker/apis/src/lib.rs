@@ -57,4 +57,6 @@ pub struct Broker {
     pub recently_fenced_brokers: Arc<RecentlyFencedBrokers>,
     /// The registered schemas, for topics that validate records.
     pub schemas: OnceLock<Arc<dyn RecordSchemas>>,
+    /// The URL of the node's SQL server, if it runs one.
+    pub sql_server_url: OnceLock<String>,
 }

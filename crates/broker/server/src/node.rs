@@ -230,6 +230,11 @@ impl Node {
         self.broker.schemas.get_or_init(|| schemas);
     }
 
+    /// Sets the URL at which clients are told to find the node's SQL server. Only the first call has an effect.
+    pub fn advertise_sql_server(&self, url: String) {
+        self.broker.sql_server_url.get_or_init(|| url);
+    }
+
     /// Returns the address of the metrics and health endpoint, if it is enabled.
     #[must_use]
     pub fn metrics_addr(&self) -> Option<SocketAddr> {

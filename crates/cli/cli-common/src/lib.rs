@@ -13,6 +13,7 @@ pub mod runtime;
 pub mod shell_command;
 pub mod signals;
 pub mod sql;
+pub mod sql_client;
 pub mod systemd;
 pub mod time;
 

@@ -30,6 +30,15 @@ impl Failure {
     pub fn msg(sentence: impl Display) -> Failure {
         Failure::Message(sentence.to_string())
     }
+
+    /// Returns the message for the user.
+    #[must_use]
+    pub fn into_message(self) -> String {
+        match self {
+            Failure::Message(message) => message,
+            Failure::BrokenPipe => "the output was closed".to_owned(),
+        }
+    }
 }
 
 /// Converts any error to a `Failure`. An `io::Error` is reported as a failure to write the output, so wrap I/O errors

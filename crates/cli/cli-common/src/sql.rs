@@ -12,6 +12,20 @@ use supervisor::ClusterAccess;
 
 const SQL_EXECUTABLE_NAME: &str = "thalweg-sql";
 
+/// The launch setting that holds the secret with which a node's console tells the node's SQL server a user's address.
+pub const FORWARDING_SECRET_SETTING: &str = "sql.forwarding.secret";
+/// The maximum number of rows that the console sends to the browser.
+pub const CONSOLE_ROWS_MAX: usize = 10_000;
+/// The console's error for a statement that it cannot run by itself.
+pub const NO_SQL_SERVER: &str =
+    "this statement needs a SQL server, and the cluster has none. Start a node with --sql, or use `thalweg sql`";
+
+/// Returns the console's warning for a result with more than [`CONSOLE_ROWS_MAX`] rows.
+#[must_use]
+pub fn console_row_limit_warning() -> String {
+    format!("the query was stopped after {CONSOLE_ROWS_MAX} rows; use `thalweg sql` for larger results")
+}
+
 /// Returns the path of `thalweg-sql`: next to this executable, or else on the `PATH`.
 pub fn executable_path() -> Result<PathBuf, Failure> {
     let sibling = std::env::current_exe().ok().map(|this| this.with_file_name(SQL_EXECUTABLE_NAME));
@@ -25,11 +39,12 @@ pub fn executable_path() -> Result<PathBuf, Failure> {
     })
 }
 
-/// Run SQL statements on topics
+/// Run SQL statements, on the cluster's SQL server if it has one
 #[derive(Args)]
 #[command(after_help = examples!(
     "thalweg sql -e 'SELECT * FROM rides LIMIT 3'",
     "thalweg sql -e 'SELECT COUNT(*) AS n FROM rides' -o json",
+    "thalweg sql -e \"COPY (SELECT * FROM rides) TO 'rides.parquet'\"",
 ))]
 pub struct ShellArgs {
     /// SQL files to run before any --execute statements; `-` for standard input
@@ -37,11 +52,18 @@ pub struct ShellArgs {
     /// SQL statements; may be repeated [default: standard input, if no file is given]
     #[arg(long, short, value_name = "SQL")]
     pub execute: Vec<String>,
-    /// After running the statements, serve PostgreSQL clients such as psql on this local port; 0 picks a free port
+    /// The URL of the SQL server [default: the server that the brokers report]
+    #[arg(long, value_name = "URL", conflicts_with_all = ["local", "postgres", "schema_registry"])]
+    pub server: Option<String>,
+    /// Run the statements in this process, without the streams, tables and queries of the cluster's SQL server
+    #[arg(long)]
+    pub local: bool,
+    /// After running the statements, serve PostgreSQL clients such as psql on this local port; 0 picks a free port.
+    /// Implies --local
     #[arg(long, value_name = "PORT")]
     pub postgres: Option<u16>,
-    /// Schema registry for Avro, Protobuf and JSON Schema [default: schema.registry.url in the client config, or else
-    /// the cluster's own schemas]
+    /// Schema registry for Avro, Protobuf and JSON Schema. Implies --local [default: schema.registry.url in the client
+    /// config if no SQL server is used, or else the cluster's own schemas]
     #[arg(long, value_name = "URL")]
     pub schema_registry: Option<String>,
     /// Cluster connection options.
@@ -73,10 +95,10 @@ pub struct ServerArgs {
     pub log: LogOptions,
 }
 
-/// A SQL statement from the web console, sent to the standard input of `thalweg-sql console-statement`.
+/// A SQL statement from the console of a cluster without a SQL server, sent to the standard input of `thalweg-sql console-statement`.
 ///
 /// The process responds with JSON lines. It first writes `{"topics": [..]}`, before it reads any record. It then writes
-/// the result in the format described at `console::Sql`. If the statement fails, it writes `{"error": ".."}`.
+/// the result in the format described at `console::SqlExecutor`. If the statement fails, it writes `{"error": ".."}`.
 #[derive(Serialize, Deserialize)]
 pub struct ConsoleStatement {
     /// How to connect to the Kafka cluster that the console serves.

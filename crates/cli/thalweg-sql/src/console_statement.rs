@@ -1,22 +1,23 @@
-//! Runs one read-only SQL statement for the web console, with the permissions of the user who submitted it.
+//! Runs one read-only SQL statement for the web console, with the permissions of the user who submitted it. The console
+//! uses this only if the cluster has no SQL server.
 //!
 //! Each statement runs in a separate process, so that it cannot exhaust the memory of the console or the schema
 //! registry.
 
 use auth::{Credentials, Secret};
 use cli_common::output::{self, Failure};
-use cli_common::sql::{ConsoleCredentials, ConsoleStatement};
+use cli_common::sql::{
+    CONSOLE_ROWS_MAX, ConsoleCredentials, ConsoleStatement, NO_SQL_SERVER, console_row_limit_warning,
+};
 use cli_common::time::now_ms;
 use client::Client;
 use schema_registry::AuthenticatedUsers;
 use serde_json::{Value as Json, json};
 use sql_planner::{Catalog, StatementOutcome, Type, Value};
-use sql_server::{BuiltInRegistry, Error, QueryTimeouts, RowSink, Session, read_stored_queries};
+use sql_server::{BuiltInRegistry, Error, QueryTimeouts, RowSink, Session, StatementResult};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Maximum number of rows sent to the browser.
-const ROWS_MAX: usize = 10_000;
 const CONSOLE_QUERY_TIMEOUTS: QueryTimeouts =
     QueryTimeouts { stall_timeout: Duration::from_secs(30), push_idle_timeout: None };
 
@@ -46,64 +47,41 @@ async fn run_statement(request: ConsoleStatement) -> Result<(), Failure> {
         None => schema_registry::connect(cluster.clone(), "thalweg-console").await,
     };
     let catalog = Catalog::new(now_ms).with_schema_lookup(Arc::new(BuiltInRegistry::new(cluster)));
-    match execute_statement(catalog, client, &request.statement).await {
+    // Leave half of the memory to the rest of the process, so that a large query spills or fails with a message.
+    let session = Session::new(client, catalog, CONSOLE_QUERY_TIMEOUTS).with_memory_limit(request.memory_bytes_max / 2);
+    match execute_statement(session, &request.statement).await {
         Err(Error::InvalidStatement(invalid)) => Err(Failure::msg(invalid.with_statement_text(&request.statement))),
         outcome => Ok(outcome?),
     }
 }
 
-async fn execute_statement(catalog: Catalog, client: Client, statement: &str) -> Result<(), Error> {
-    let mut session = Session::new(client.clone(), catalog, CONSOLE_QUERY_TIMEOUTS);
-    let message_error = |sentence: &str| Error::Other(sentence.to_owned());
-    match session.execute(statement.trim()).await? {
-        StatementOutcome::RunTransientQuery(transient_query) => {
-            write_json_line(&json!({"topics": transient_query.topics()}))?;
-            let mut rows = JsonRowWriter::new(&transient_query.columns)?;
-            match session.run_query(&transient_query, &mut rows).await {
-                Err(_) if rows.count >= ROWS_MAX => Ok(()),
-                result => result,
-            }
-        }
-        StatementOutcome::Row { columns, row } => {
-            let mut rows = JsonRowWriter::new(&columns)?;
-            rows.push(&row)
-        }
-        StatementOutcome::Table { columns, rows, .. } => write_table(&columns, rows),
-        StatementOutcome::Topics => {
-            let topics = client::Admin::new(client).list_topics().await?;
-            let row = |topic: &client::TopicMetadata| vec![topic.name.clone(), topic.partitions.len().to_string()];
-            write_table(&["Topic", "Partitions"], topics.iter().map(row).collect())
-        }
-        StatementOutcome::Queries => {
-            let queries = read_stored_queries(&client).await?.into_iter();
-            let row = |query: sql_server::StoredQuery| {
-                let state = if query.is_paused { "paused" } else { "running" };
-                vec![query.id, state.to_owned(), query.topic, query.application, query.statement]
+/// Runs a statement. The console has checked that it changes nothing.
+async fn execute_statement(mut session: Session, statement: &str) -> Result<(), Error> {
+    match session.execute(statement).await? {
+        StatementResult::Rows(query) => {
+            write_json_line(&json!({"topics": query.topics()}))?;
+            let mut rows = JsonRowWriter::new(&query.columns())?;
+            let warnings = match query.run(&mut rows).await {
+                Err(Error::Disconnected) if rows.count >= CONSOLE_ROWS_MAX => vec![console_row_limit_warning()],
+                result => result?,
             };
-            write_table(&["Query", "State", "Writes", "Group", "Statement"], queries.map(row).collect())
+            warnings.iter().try_for_each(|warning| write_json_line(&json!({"warning": warning})))
         }
-        StatementOutcome::Done(text) if text.is_empty() => Err(message_error("the statement returned no result")),
-        StatementOutcome::Done(text) => write_table(&["Answer"], vec![vec![text]]),
-        StatementOutcome::SourceDeclared(_)
-        | StatementOutcome::ExplainQuery(_)
-        | StatementOutcome::ControlQuery { .. }
-        | StatementOutcome::StartPersistentQuery(_)
-        | StatementOutcome::Insert(_)
-        | StatementOutcome::AssertRecord(_)
-        | StatementOutcome::DeleteTopic(_)
-        | StatementOutcome::Print { .. } => Err(message_error(
-            "the console supports only SELECT, SHOW and DESCRIBE; use `thalweg sql` for other statements",
-        )),
+        StatementResult::Listing { columns, rows } => {
+            write_json_line(&json!({"columns": columns}))?;
+            rows.iter().try_for_each(|row| write_json_line(&json!({"row": row})))
+        }
+        StatementResult::Local(StatementOutcome::Queries) => {
+            write_json_line(&json!({"message": "the cluster has no SQL server, so no queries are running"}))
+        }
+        StatementResult::Done { .. } | StatementResult::Copy(_) | StatementResult::Local(_) => {
+            Err(Error::Other(NO_SQL_SERVER.to_owned()))
+        }
     }
 }
 
 fn write_json_line(line: &Json) -> Result<(), Error> {
     output::print_json_line(line).map_err(|_| Error::Disconnected)
-}
-
-fn write_table(columns: &[&str], rows: Vec<Vec<String>>) -> Result<(), Error> {
-    write_json_line(&json!({"columns": columns}))?;
-    rows.iter().try_for_each(|row| write_json_line(&json!({"row": row})))
 }
 
 /// Writes the rows of a query result as JSON, with each value formatted as text.
@@ -121,7 +99,7 @@ impl JsonRowWriter {
 
 impl RowSink for JsonRowWriter {
     fn push(&mut self, row: &[Value]) -> Result<(), Error> {
-        if self.count >= ROWS_MAX {
+        if self.count >= CONSOLE_ROWS_MAX {
             return Err(Error::Disconnected);
         }
         self.count += 1;

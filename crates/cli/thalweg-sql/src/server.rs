@@ -31,7 +31,8 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
     let engine = Engine::start(access.cluster()?, Path::new(state_dir), authorizer, &query_options(&child)?)?;
     let mut services = Vec::new();
     if let Some(listener) = child.take_listener(ServicePort::Sql, child.limits())? {
-        services.push(start_http(&engine, listener, child.auth_config()?)?);
+        let secret = child.launch_config.settings.get(cli_common::sql::FORWARDING_SECRET_SETTING).map(Secret::new);
+        services.push(start_http(&engine, listener.with_forwarding_secret(secret), child.auth_config()?)?);
     }
     if let Some(listener) = child.take_listener(ServicePort::Postgres, postgres_limits(&child.limits()))? {
         let accounts = (access.anonymous != AnonymousAccess::Trusted).then_some(node as _);

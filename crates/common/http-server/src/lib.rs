@@ -29,7 +29,7 @@ pub use listener::{ListenError, Listener, ListenerOptions};
 pub use memory::MemoryBudget;
 pub use request::Request;
 pub use response::{EVENT_STREAM_CONTENT_TYPE, Response, ResponseWithHeaders};
-pub use server::{serve, serve_connection};
+pub use server::{FORWARDED_FOR_HEADER, serve, serve_connection};
 pub use service::RunningService;
 pub use stream::ConnectionStream;
 

@@ -2,6 +2,7 @@
 
 use crate::connections::{Connection, ListenerLimits, OpenConnections, address_group};
 use crate::stream::ConnectionStream;
+use auth::Secret;
 use network::TlsServer;
 use socket2::{SockRef, TcpKeepalive};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
@@ -65,6 +66,7 @@ pub struct Listener {
     pub(crate) tls: Option<Arc<TlsServer>>,
     pub(crate) limits: ListenerLimits,
     pub(crate) allows_any_host: bool,
+    pub(crate) forwarding_secret: Option<Secret>,
 }
 
 impl Listener {
@@ -106,7 +108,14 @@ impl Listener {
     ) -> io::Result<Listener> {
         socket.set_nonblocking(true)?;
         let address = socket.local_addr()?;
-        Ok(Listener { socket, address, tls, limits, allows_any_host: !address.ip().is_loopback() })
+        Ok(Listener {
+            socket,
+            address,
+            tls,
+            limits,
+            allows_any_host: !address.ip().is_loopback(),
+            forwarding_secret: None,
+        })
     }
 
     /// Makes the listener accept any `Host` header, even if it is bound to loopback. Use this for a read-only endpoint
@@ -114,6 +123,12 @@ impl Listener {
     #[must_use]
     pub fn allowing_any_host(self) -> Listener {
         Listener { allows_any_host: true, ..self }
+    }
+
+    /// Lets a client that knows `secret` send requests for other addresses, with [`crate::FORWARDED_FOR_HEADER`].
+    #[must_use]
+    pub fn with_forwarding_secret(self, secret: Option<Secret>) -> Listener {
+        Listener { forwarding_secret: secret, ..self }
     }
 
     /// Returns the bound address. If port 0 was requested, this has the port that the operating system chose.

@@ -8,6 +8,7 @@ use crate::memory::{MemoryBudget, MemoryReservation};
 use crate::request::Request;
 use crate::response::{Response, ResponseWithHeaders};
 use crate::stream::ConnectionStream;
+use auth::Secret;
 use bytes::Bytes;
 use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::header::ORIGIN;
@@ -15,13 +16,17 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use std::convert::Infallible;
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
+
+/// The header with which a trusted service sends a request for one of its users, so that ACLs apply to the user's
+/// address. The value is that address, a space, and the secret from [`Listener::with_forwarding_secret`].
+pub const FORWARDED_FOR_HEADER: &str = "x-thalweg-forwarded-for";
 
 /// The maximum size of a request line and its headers.
 const HEADER_BYTES_MAX: usize = 64 << 10;
@@ -42,6 +47,7 @@ struct Server<H> {
     /// Whether the `Host` header may name another machine.
     allows_any_host: bool,
     is_secure: bool,
+    forwarding_secret: Option<Secret>,
 }
 
 /// Passes every request to `handler`. Returns only if the listener cannot be used. Must run inside a `LocalSet`.
@@ -50,7 +56,8 @@ pub async fn serve<F: Future<Output: Into<ResponseWithHeaders>> + 'static>(
     handler: impl Fn(Request) -> F + 'static,
 ) -> io::Error {
     let (tls, memory) = (listener.tls.clone(), Arc::clone(&listener.limits.memory));
-    let server = Server { handler, memory, allows_any_host: listener.allows_any_host, is_secure: tls.is_some() };
+    let (allows_any_host, forwarding_secret) = (listener.allows_any_host, listener.forwarding_secret.clone());
+    let server = Server { handler, memory, allows_any_host, is_secure: tls.is_some(), forwarding_secret };
     let server = Rc::new(server);
     let serve_client = async move |mut stream: ConnectionStream| {
         if let Some(tls) = tls {
@@ -73,7 +80,8 @@ pub async fn serve_connection<F: Future<Output: Into<ResponseWithHeaders>> + 'st
     stream: impl AsyncRead + AsyncWrite + Unpin,
     handler: impl Fn(Request) -> F + 'static,
 ) -> Result<(), hyper::Error> {
-    let server = Server { handler, memory: ListenerLimits::default().memory, allows_any_host: false, is_secure: false };
+    let memory = ListenerLimits::default().memory;
+    let server = Server { handler, memory, allows_any_host: false, is_secure: false, forwarding_secret: None };
     server.serve(stream, Connection::new(Ipv4Addr::LOCALHOST.into(), Weak::new())).await
 }
 
@@ -93,17 +101,30 @@ impl<F: Future<Output: Into<ResponseWithHeaders>>, H: Fn(Request) -> F> Server<H
         builder.serve_connection(TokioIo::new(stream), service).await
     }
 
+    /// Returns the address that a request is sent for, or `None` if its [`FORWARDED_FOR_HEADER`] is invalid.
+    fn client_ip(&self, request: &Request) -> Option<IpAddr> {
+        let Some(forwarded) = request.header(FORWARDED_FOR_HEADER) else { return Some(request.client_ip) };
+        let (address, secret) = forwarded.split_once(' ')?;
+        address.parse().ok().filter(|_| self.forwarding_secret == Some(Secret::new(secret)))
+    }
+
     async fn respond(
         &self,
         request: hyper::Request<Incoming>,
         connection: &Connection,
     ) -> Result<hyper::Response<InFlightBody>, LimitError> {
         let busy = connection.mark_busy()?;
-        let request = Request::new(request, connection.clone(), Arc::clone(&self.memory), self.is_secure);
+        let mut request = Request::new(request, connection.clone(), Arc::clone(&self.memory), self.is_secure);
         let (origin, memory) = (request.headers.get(ORIGIN).cloned(), Rc::clone(&request.memory));
-        let reply: ResponseWithHeaders = match request.has_valid_host_and_origin(self.allows_any_host) {
-            true => (self.handler)(request).await.into(),
-            false => Response::text(403, "this listener only accepts the host names localhost and 127.0.0.1").into(),
+        let reply: ResponseWithHeaders = match self.client_ip(&request) {
+            _ if !request.has_valid_host_and_origin(self.allows_any_host) => {
+                Response::text(403, "this listener only accepts the host names localhost and 127.0.0.1").into()
+            }
+            Some(client_ip) => {
+                request.client_ip = client_ip;
+                (self.handler)(request).await.into()
+            }
+            None => Response::text(403, "this client may not send requests for other addresses").into(),
         };
         let (head, body) = reply.into_hyper(origin).into_parts();
         let mut memory = memory.borrow().new_empty();

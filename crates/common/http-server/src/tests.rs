@@ -53,6 +53,24 @@ async fn send_request(address: std::net::SocketAddr, headers: &str) -> String {
     response
 }
 
+#[tokio::test]
+async fn forwarded_address_is_accepted_only_with_the_listeners_secret() {
+    let test = async {
+        for (secret, sent, expected) in
+            [(Some("a"), "a", "192.0.2.1\n"), (Some("a"), "b", "other addresses\n"), (None, "a", "other addresses\n")]
+        {
+            let listener = Listener::open("127.0.0.1:0", &ListenerOptions::default()).expect("loopback");
+            let address = listener.address();
+            let echo = |request: super::Request| async move { Response::text(200, &request.client_ip.to_string()) };
+            tokio::task::spawn_local(serve(listener.with_forwarding_secret(secret.map(auth::Secret::new)), echo));
+            let headers = format!("Host: localhost\r\n{}: 192.0.2.1 {sent}\r\n", super::FORWARDED_FOR_HEADER);
+            let response = send_request(address, &headers).await;
+            assert!(response.ends_with(expected), "{response}");
+        }
+    };
+    tokio::task::LocalSet::new().run_until(test).await;
+}
+
 /// In a DNS rebinding attack, the attacker's domain resolves to 127.0.0.1, so the browser reaches the local server but
 /// sends the attacker's domain in the `Host` header.
 #[tokio::test]

@@ -78,3 +78,8 @@ pub const FETCH_PURPOSE_TAG: u32 = 10_050;
 /// the value is a 16-byte ID, the `int64` metadata offset before the first attempt, and a `bool` that marks a retry. In
 /// a `NoOpRecord`, the value is the ID of an executed request, followed by its response unless that was left out.
 pub const REQUEST_ID_TAG: u32 = 10_060;
+
+/// The tag with which a client finds the cluster's SQL servers. To ask a broker, set the tag with an empty value in a
+/// DescribeCluster request. The value in the response is a `bool` that says whether the topic `_thalweg_sql` exists,
+/// followed by the URL of the node's SQL server, if it runs one. A host of `0.0.0.0` or `[::]` means the broker's host.
+pub const SQL_SERVER_TAG: u32 = 10_070;

@@ -37,9 +37,9 @@ export const get = async (url, parameters, signal) => (await request("GET", buil
 export const post = async (url, body) => (await request("POST", url, { body })).json();
 export const remove = async (url) => (await request("DELETE", url)).json();
 
-/** Streams a JSON lines response and calls `onLine` for each line as it arrives. */
-export async function lines(url, parameters, onLine, signal) {
-  const response = await request("GET", buildUrl(url, parameters), { signal });
+/** Streams a JSON lines response and calls `onLine` for each line as it arrives. With a `body`, the request is a POST. */
+export async function lines(url, parameters, onLine, signal, body) {
+  const response = await request(body ? "POST" : "GET", buildUrl(url, parameters), { signal, body });
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   let remainder = "";
   for (;;) {

@@ -62,6 +62,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     post_endpoint("/api/groups/{group}/offsets", "Resets offsets according to a plan"),
     Endpoint::new("DELETE", "/api/groups/{group}", "Deletes an empty group"),
     lines_endpoint("/api/sql", "Runs a read-only SQL statement").with_query_params(&["statement"]),
+    post_endpoint("/api/sql", "Runs any SQL `statement`, with the `settings` that an earlier statement returned").with_response("Lines", &[NDJSON_CONTENT_TYPE]),
     get_endpoint("/api/cluster", "Shows brokers, disks, controllers, under-replicated partitions and reassignments"),
     get_endpoint("/api/cluster/plan", "Previews a reassignment that drains a broker or balances replicas").with_query_params(&["drain:integer"]),
     post_endpoint("/api/cluster/moves", "Reassigns replicas according to a plan"),
@@ -71,9 +72,9 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     get_endpoint("/api/openapi.json", "Shows this OpenAPI document"),
 ];
 
-/// Returns whether a non-GET endpoint leaves the cluster unchanged.
+/// Returns whether a non-GET endpoint leaves the cluster unchanged. The SQL endpoint checks each statement itself.
 fn is_read_only_endpoint(path: &[&str]) -> bool {
-    matches!(path, ["session"] | ["groups", _, "plan"])
+    matches!(path, ["session"] | ["sql"] | ["groups", _, "plan"])
 }
 
 pub(crate) fn openapi_document() -> Value {
@@ -160,10 +161,10 @@ async fn route(service: &Rc<ConsoleService>, path: &[&str], mut request: Request
     let user = service.users.authenticate(credentials.clone(), request.client_ip).await?;
     user.apply_request_limits(&mut request)?;
     let query = Query::parse(&request.query);
-    if path == ["sql"] {
-        return sql::execute(service, user.to_string(), credentials, request.client_ip, &query);
-    }
     let ctx = service.user_context(user).await?;
+    if path == ["sql"] {
+        return sql::execute(service, &ctx, credentials, request, &query).await;
+    }
     if request.method == "GET" {
         return route_get(service, ctx, path, &query).await;
     }

@@ -57,6 +57,12 @@ impl MaskingRules {
         Ok(())
     }
 
+    /// Returns whether there are no rules.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Returns whether any rule applies to the topic.
     #[must_use]
     pub fn applies_to(&self, topic: &str) -> bool {

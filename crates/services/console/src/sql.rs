@@ -1,15 +1,22 @@
 //! SQL in the console. The binary that starts the console provides the SQL engine.
 
-use crate::ConsoleService;
 use crate::masking::MaskingRules;
-use crate::query::Query;
+use crate::query::{Query, read_json_body};
 use crate::response::{HandlerResult, HttpError, NDJSON_CONTENT_TYPE};
+use crate::{ConsoleService, UserContext};
 use auth::Credentials;
-use http_server::{Body, BodySender, Response};
-use serde_json::json;
+use client::Client;
+use http_server::{Body, BodySender, Request, Response};
+use serde_json::{Value, json};
 use std::fmt;
 use std::net::IpAddr;
 use std::pin::Pin;
+
+/// The first words of the statements that change nothing in the cluster. A query may also start with a parenthesis.
+const READ_ONLY_KEYWORDS: [&str; 14] = [
+    "DEFINE", "DESCRIBE", "EXPLAIN", "LIST", "PRINT", "RESET", "SELECT", "SET", "SHOW", "TABLE", "UNDEFINE", "UNSET",
+    "VALUES", "WITH",
+];
 
 /// A SQL statement and the user who submitted it.
 pub struct SqlRequest {
@@ -19,8 +26,14 @@ pub struct SqlRequest {
     pub credentials: Option<Credentials>,
     /// The user's address.
     pub host: IpAddr,
-    /// The read-only SQL statement.
+    /// The user's connection to the cluster.
+    pub client: Client,
+    /// The SQL statement, which the console's settings allow.
     pub statement: String,
+    /// Whether the statement changes nothing in the cluster.
+    pub is_read_only: bool,
+    /// The `settings` that an earlier statement returned, or null.
+    pub settings: Value,
     /// The masking rules. Topics with masked fields cannot be queried.
     pub masks: MaskingRules,
 }
@@ -29,27 +42,46 @@ pub struct SqlRequest {
 pub type StatementFuture = Pin<Box<dyn Future<Output = std::io::Result<()>>>>;
 
 /// A SQL engine. It streams a statement's results as JSON lines: first `{"columns": [..]}`, then one `{"row": [..]}`
-/// per row, with each value as a string.
+/// per row, with each value as a string. A statement without rows returns `{"message": "..", "settings": {..}}`. Each
+/// warning follows as `{"warning": ".."}`.
 pub trait SqlExecutor: Send + Sync + fmt::Debug {
     /// Starts executing a statement. Stops early if the client disconnects.
     fn execute(&self, request: SqlRequest, lines: BodySender) -> StatementFuture;
 }
 
-pub(crate) fn execute(
+pub(crate) async fn execute(
     service: &ConsoleService,
-    principal: String,
+    ctx: &UserContext,
     credentials: Option<Credentials>,
-    host: IpAddr,
+    mut request: Request,
     query: &Query,
 ) -> HandlerResult {
-    let none = || HttpError::new(501, "SQL is not available: install the thalweg-sql executable next to thalweg");
-    let sql = service.settings.sql.as_ref().ok_or_else(none)?;
-    let statement = query.get("statement").ok_or_else(|| HttpError::bad_request("`statement` is missing"))?;
+    let sql = service.settings.sql.as_ref().ok_or_else(|| HttpError::new(501, "this console does not provide SQL"))?;
+    let is_get = request.method == "GET";
+    let body = if is_get { json!({"statement": query.get("statement")}) } else { read_json_body(&mut request).await? };
+    let statement = body["statement"].as_str().ok_or_else(|| HttpError::bad_request("`statement` is missing"))?;
+    let statement = blank_leading_comments(statement);
+    let is_read_only = is_read_only(&statement);
+    let restriction = if service.settings.is_read_only {
+        Some("this console was started in read-only mode")
+    } else if !service.settings.masks.is_empty() {
+        // A persistent query or an export could copy masked fields to a place where they are visible.
+        Some("this console masks fields")
+    } else {
+        // Any web page can link to a GET request.
+        is_get.then_some("the statement came from a link or a GET request (press Run, or use POST)")
+    };
+    if let Some(restriction) = restriction.filter(|_| !is_read_only) {
+        return Err(HttpError::new(403, format!("only queries, SHOW, DESCRIBE and EXPLAIN can run: {restriction}")));
+    }
     let request = SqlRequest {
-        principal,
+        principal: ctx.user.to_string(),
         credentials,
-        host,
-        statement: statement.to_owned(),
+        host: request.client_ip,
+        client: ctx.client.clone(),
+        statement,
+        is_read_only,
+        settings: body["settings"].clone(),
         masks: service.settings.masks.clone(),
     };
     let (lines, body) = Body::streamed();
@@ -68,4 +100,46 @@ pub(crate) fn execute(
         drop(lines.send(format!("{last}\n").into()).await);
     });
     Ok(Response { status: 200, content_type: Some(NDJSON_CONTENT_TYPE.to_owned()), body }.into())
+}
+
+/// Replaces the comments before a statement's first word with spaces, so that the SQL engine sees the same first word as
+/// [`is_read_only`], however it reads comments.
+fn blank_leading_comments(statement: &str) -> String {
+    let mut rest = statement.trim_start();
+    loop {
+        let comment = match rest.get(..2) {
+            Some("--") => rest[2..].split_once('\n'),
+            Some("/*") => rest[2..].split_once("*/"),
+            _ => None,
+        };
+        let Some((_, after)) = comment else { break };
+        rest = after.trim_start();
+    }
+    let skipped = &statement[..statement.len() - rest.len()];
+    skipped.chars().map(|c| if c == '\n' { c } else { ' ' }).chain(rest.chars()).collect()
+}
+
+/// Returns whether a statement without leading comments changes nothing. The engine runs only one statement at a time.
+fn is_read_only(statement: &str) -> bool {
+    let statement = statement.trim_start();
+    let word = statement.split(|c: char| c.is_whitespace() || matches!(c, '(' | '*' | ';')).next().unwrap_or_default();
+    statement.starts_with('(') || READ_ONLY_KEYWORDS.iter().any(|keyword| keyword.eq_ignore_ascii_case(word))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{blank_leading_comments, is_read_only};
+
+    #[test]
+    fn comments_and_variables_cannot_disguise_a_change_as_a_query() {
+        let check = |statement: &str| is_read_only(&blank_leading_comments(statement));
+        for query in ["select* FROM t", " -- DROP\n/* DROP */ SHOW TABLES;", "(SELECT 1) UNION (SELECT 2)"] {
+            assert!(check(query), "{query}");
+        }
+        for change in ["DROP TABLE t", "/* SELECT */ DROP TABLE t", "${verb} TABLE t", "COPY t TO 'f'", "/* SELECT", ""]
+        {
+            assert!(!check(change), "{change}");
+        }
+        assert_eq!(blank_leading_comments("/* /* */\nSELECT */ DROP"), "        \nSELECT */ DROP");
+    }
 }

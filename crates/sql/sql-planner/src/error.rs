@@ -26,7 +26,9 @@ pub(crate) fn error_at<T>(at: usize, message: impl Into<String>) -> Result<T> {
 }
 
 impl SqlError {
-    pub(crate) fn new(pos: usize, message: impl Into<String>) -> SqlError {
+    /// Creates an error at the byte offset `pos`.
+    #[must_use]
+    pub fn new(pos: usize, message: impl Into<String>) -> SqlError {
         SqlError { message: message.into(), pos, is_unsupported: false, missing_source_name: None }
     }
 

@@ -199,6 +199,8 @@ pub(super) fn services_use_cluster_auth(context: &ScenarioContext<'_>) -> Result
     };
     thalweg(&["topic", "create", "rides", "fares"])?;
     thalweg(&["acl", "allow", "alice", "produce", "--topic", "rides"])?;
+    // The shell fails unless it can log in to the SQL server over TLS.
+    thalweg(&["sql", "-e", "SHOW QUERIES"])?;
     let schema = Some(("application/json", r#"{"schema": "\"string\""}"#));
     let records = Some(("application/vnd.kafka.json.v2+json", r#"{"records": [{"value": 1}]}"#));
     let (rides, fares) = ("/subjects/rides-value/versions", "/subjects/fares-value/versions");

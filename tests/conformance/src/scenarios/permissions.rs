@@ -25,6 +25,7 @@ struct Node {
     registry: String,
     proxy: String,
     sql: String,
+    console: String,
 }
 
 impl Node {
@@ -33,17 +34,17 @@ impl Node {
             return Err(TestError::Skipped("Apache Kafka has no HTTP services".to_owned()));
         }
         let binary_path = thalweg_binary(context)?;
-        let [registry, proxy, sql] = [(); 3].map(|()| format!("127.0.0.1:{}", context.reserve_port()));
+        let [registry, proxy, sql, console] = [(); 4].map(|()| format!("127.0.0.1:{}", context.reserve_port()));
         let mut command = Command::new(&binary_path);
         command.args(["server", "--data", "data", "--schema-registry", &registry, "--rest-proxy", &proxy]);
-        command.args(["--sql", &sql, "--set", "group.initial.rebalance.delay.ms=0"]);
+        command.args(["--sql", &sql, "--console", &console, "--set", "group.initial.rebalance.delay.ms=0"]);
         command.args(super::http::user_configs().iter().flat_map(|config| ["--set", config]));
         let process = ChildProcess::start(command.current_dir(&context.dir), &context.path("node.log"))?;
         let bootstrap = process.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
         let login = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config=\
             org.apache.kafka.common.security.plain.PlainLoginModule required username=\"admin\" password=\"a:dmin\";\n";
         std::fs::write(context.path("admin.properties"), login).context("writing the client configuration")?;
-        let node = Node { binary_path, process, bootstrap, dir: context.dir.clone(), registry, proxy, sql };
+        let node = Node { binary_path, process, bootstrap, dir: context.dir.clone(), registry, proxy, sql, console };
         node.run_as_admin("topic create rides fares")?;
         Ok(node)
     }
@@ -117,6 +118,28 @@ pub(super) fn host_acls_apply(context: &ScenarioContext<'_>) -> Result<(), TestE
         &["User:alice", OTHER_HOST, "rest-proxy", "TOPIC:rides"],
         &["User:alice", CLIENT_HOST, "TOPIC:fares"],
     ])
+}
+
+/// The shell finds the SQL server without any permission on its topic, and the console passes on its user's address.
+pub(super) fn sql_shell_and_console_act_as_user(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let node = Node::start(context)?;
+    for (topic, host) in [("rides", CLIENT_HOST), ("fares", "127.0.0.1")] {
+        node.run_as_admin(&format!("acl allow alice read --topic {topic} --host {host}"))?;
+        let declare = format!("CREATE STREAM {topic}_s (n INT) WITH (KAFKA_TOPIC='{topic}', VALUE_FORMAT='JSON');");
+        node.run_sql(200, ADMIN_CREDENTIALS, &declare)?;
+    }
+    let admin =
+        std::fs::read_to_string(context.path("admin.properties")).context("reading the client configuration")?;
+    let alice = admin.replace("a:dmin", "ali").replace("admin", "alice");
+    std::fs::write(context.path("alice.properties"), alice).context("writing the client configuration")?;
+    let mut shell = Command::new(&node.binary_path);
+    shell.args(["sql", "-e", "SHOW STREAMS", "-b", &node.bootstrap, "--command-config", "alice.properties"]);
+    let listed = run(shell.current_dir(&node.dir), CLIENT_DEADLINE)?.stdout_text();
+    ensure(listed.contains("FARES_S") && !listed.contains("RIDES_S"), || format!("the shell lists {listed}"))?;
+    let url = format!("{}/api/sql?statement=SHOW+STREAMS", node.console);
+    let listed = node.expect_status(200, (ALICE_CREDENTIALS, CLIENT_HOST), &url, &Value::Null)?;
+    ensure(listed.contains("RIDES_S") && !listed.contains("FARES_S"), || format!("the console lists {listed}"))?;
+    node.stop_and_check_audit_log(&[])
 }
 
 pub(super) fn schema_acls_apply(context: &ScenarioContext<'_>) -> Result<(), TestError> {

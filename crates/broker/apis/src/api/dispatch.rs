@@ -234,7 +234,7 @@ fn handler_for(key: ApiKey) -> Option<Handler> {
         ApiKey::IncrementalAlterConfigs => |broker, caller, _, body| Ok(api::configs::alter_configs::handle_incremental(broker, caller, decode(caller, body)?)),
         ApiKey::DescribeQuorum => |broker, caller, _, body| Ok(api::cluster::describe_quorum::handle(&broker.context, caller, decode(caller, body)?)),
         ApiKey::UpdateFeatures => |broker, caller, _, body| Ok(api::cluster::update_features::handle(&broker.context, caller, decode(caller, body)?)),
-        ApiKey::DescribeCluster => |broker, caller, _, body| Ok(api::cluster::describe_cluster::handle(&broker.context, caller, &decode(caller, body)?)),
+        ApiKey::DescribeCluster => |broker, caller, _, body| Ok(api::cluster::describe_cluster::handle(broker, caller, &decode(caller, body)?)),
         ApiKey::DescribeProducers => |broker, caller, _, body| Ok(api::records::describe_producers::handle(&broker.replica_manager, caller, &decode(caller, body)?)),
         ApiKey::ListConfigResources => |broker, caller, _, body| Ok(api::configs::list_config_resources::handle(&broker.context, caller, &decode(caller, body)?)),
         ApiKey::GetTelemetrySubscriptions => |broker, caller, cx, body| Ok(api::cluster::client_metrics::handle_get_subscriptions(broker, caller, &require_connection(cx)?.client, &decode(caller, body)?)),

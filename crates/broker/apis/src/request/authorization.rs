@@ -15,8 +15,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use types::{ApiError, Clock, ConfigError, Uuid};
 
+/// The topic that stores SQL statements.
+pub(crate) const SQL_TOPIC: &str = "_thalweg_sql";
 /// The topics that store SQL statements and the status of persistent queries.
-const SQL_TOPICS: [&str; 2] = ["_thalweg_sql", "_thalweg_sql_status"];
+const SQL_TOPICS: [&str; 2] = [SQL_TOPIC, "_thalweg_sql_status"];
 
 /// The authorizer and audit log for all callers.
 #[derive(Default)]

@@ -177,6 +177,7 @@ fn assemble_node(
         large_metadata_lock: tokio::sync::Mutex::new(()),
         recently_fenced_brokers: policies.recently_fenced,
         schemas: OnceLock::new(),
+        sql_server_url: OnceLock::new(),
     });
     Ok(UnstartedNode { broker, addresses, sockets, connection_quotas: policies.quotas, registration, is_cluster })
 }

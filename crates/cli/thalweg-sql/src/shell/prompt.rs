@@ -25,6 +25,7 @@ const KEYWORDS: &[&str] = &[
     "CAST",
     "CHANGES",
     "COLUMN",
+    "COPY",
     "CREATE",
     "DELETE TOPIC",
     "DESCRIBE",
@@ -52,6 +53,7 @@ const KEYWORDS: &[&str] = &[
     "LEFT",
     "LIKE",
     "LIMIT",
+    "MATERIALIZED VIEW",
     "NOT",
     "NULL",
     "ON",
@@ -116,9 +118,13 @@ impl Prompt {
         Ok(Prompt { editor, history_path })
     }
 
-    /// Reads input from the prompt until a semicolon ends the statement. Tab completion offers the names in `catalog`.
-    pub(super) fn read(&mut self, catalog: &Catalog) -> Result<PromptInput, Failure> {
-        self.editor.set_helper(Some(CompletionWords::from_catalog(catalog)));
+    /// Sets the names of streams, tables and columns that tab completion offers.
+    pub(super) fn set_names(&mut self, names: Vec<String>) {
+        self.editor.set_helper(Some(CompletionWords::with_names(names)));
+    }
+
+    /// Reads input from the prompt until a semicolon ends the statement.
+    pub(super) fn read(&mut self) -> Result<PromptInput, Failure> {
         let text = match self.editor.readline("sql> ") {
             Ok(text) => text,
             Err(ReadlineError::Interrupted) => return Ok(PromptInput::Canceled),
@@ -145,13 +151,10 @@ fn prompt_failure(error: ReadlineError) -> Failure {
 struct CompletionWords(BTreeSet<String>);
 
 impl CompletionWords {
-    fn from_catalog(catalog: &Catalog) -> CompletionWords {
+    fn with_names(names: Vec<String>) -> CompletionWords {
         let mut words: BTreeSet<String> = KEYWORDS.iter().map(|word| (*word).to_owned()).collect();
-        for source in catalog.sources() {
-            words.insert(source.name.clone());
-            words.extend(source.fields().map(|(name, ..)| name.to_owned()));
-        }
-        if let Ok(StatementOutcome::Table { rows, .. }) = catalog.clone().execute("SHOW FUNCTIONS") {
+        words.extend(names);
+        if let Ok(StatementOutcome::Table { rows, .. }) = Catalog::new(|| 0).execute("SHOW FUNCTIONS") {
             words.extend(rows.into_iter().filter_map(|row| row.into_iter().next()));
         }
         CompletionWords(words)
@@ -199,14 +202,10 @@ impl Validator for CompletionWords {
 #[cfg(test)]
 mod tests {
     use super::CompletionWords;
-    use sql_planner::Catalog;
 
     #[test]
     fn completion_preserves_typed_letter_case() {
-        let mut catalog = Catalog::new(|| 0);
-        let rides = "CREATE STREAM rides (city STRING, km INT) WITH (KAFKA_TOPIC = 'rides', VALUE_FORMAT = 'JSON')";
-        catalog.execute(rides).expect("the stream should be created");
-        let words = CompletionWords::from_catalog(&catalog);
+        let words = CompletionWords::with_names(["RIDES", "CITY", "KM"].map(str::to_owned).to_vec());
         for (text, start, expected) in [
             ("SEL", 0, vec!["SELECT"]),
             ("select ci", 7, vec!["city"]),

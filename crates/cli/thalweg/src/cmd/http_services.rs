@@ -3,6 +3,7 @@
 
 mod console_settings;
 mod console_sql;
+mod console_sql_server;
 
 use clap::Args;
 use cli_common::examples;
@@ -11,7 +12,8 @@ use cli_common::output::Failure;
 use cli_common::runtime::{announce_ready, serve_until_shutdown};
 use config::Properties;
 pub(crate) use console_settings::{ConsoleOptions, read_console_settings};
-use console_sql::SqlProcessRunner;
+use console_sql::ConsoleSqlExecutor;
+pub(crate) use console_sql_server::SQL_SERVER_SETTING;
 use http_server::{Listener, RunningService};
 use schema_registry::AuthConfig;
 use std::sync::Arc;
@@ -47,6 +49,10 @@ pub(crate) struct ConsoleArgs {
     /// The address to listen on, with https:// for TLS; port 0 picks a free port
     #[arg(long, short, value_name = "HOST:PORT", default_value = "127.0.0.1:8080")]
     listen: String,
+    /// The URL of the SQL server. With a `thalweg sql-server`, all console users act as that server's Kafka user
+    /// [default: the server that the brokers report]
+    #[arg(long, value_name = "URL")]
+    sql_server: Option<String>,
     #[command(flatten)]
     options: ConsoleOptions,
     #[command(flatten)]
@@ -96,6 +102,9 @@ impl ConsoleArgs {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let mut settings = Properties::default();
         self.options.apply(&mut settings)?;
+        if let Some(url) = &self.sql_server {
+            settings.set(SQL_SERVER_SETTING, url);
+        }
         let (services, listener) = self.standalone.launcher_and_listener(&self.listen, settings)?;
         let url = listener.to_string();
         serve_until_shutdown(&[services.start_console(listener)?], || announce_ready(url))
@@ -146,11 +155,9 @@ impl ServiceLauncher {
 
     fn start_console(&self, listener: Listener) -> Result<RunningService, Failure> {
         let (cluster, auth_config) = (self.access.cluster()?, self.auth_config.clone());
-        let sql = cli_common::sql::executable_path()
-            .ok()
-            .map(|executable| SqlProcessRunner::new(executable, self.access.clone()));
+        let sql = ConsoleSqlExecutor::new(self.access.clone(), &self.settings);
         let settings = read_console_settings(&|name| self.settings.get(name), &self.access)?;
-        let settings = console::Settings { sql: sql.map(|sql| Arc::new(sql) as _), ..settings };
+        let settings = console::Settings { sql: Some(Arc::new(sql)), ..settings };
         let serve = |listener| {
             // Lower the priority of the console's thread, because a record search can keep a core busy for minutes. On
             // Linux, `nice` affects only the calling thread.

@@ -144,6 +144,17 @@ impl ClientSecurity {
         self.0.store(other.0.load_full());
     }
 
+    /// Returns the SASL credentials, for logging in to one of the cluster's HTTP services. Returns `None` without SASL.
+    ///
+    /// # Errors
+    ///
+    /// Returns a message if an OAuth token cannot be read or fetched.
+    pub async fn credentials(&self) -> Result<Option<Credentials>, String> {
+        let settings = self.0.load_full();
+        let Some(login) = &settings.login else { return Ok(None) };
+        login.current_credentials().await.map(Some)
+    }
+
     /// Runs the TLS handshake with `host`, if TLS is configured.
     pub(crate) async fn connect_tls(&self, host: &str, stream: TcpStream) -> io::Result<Transport> {
         match &self.0.load_full().tls {
@@ -222,27 +233,26 @@ impl SaslLogin {
         })
     }
 
+    async fn current_credentials(&self) -> Result<Credentials, String> {
+        match &self.credentials {
+            CredentialSource::Static(credentials) => Ok(credentials.clone()),
+            CredentialSource::TokenFile(path) => {
+                let token = std::fs::read_to_string(path);
+                let token = token.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+                Ok(Credentials::Bearer(Secret::new(token.trim())))
+            }
+            CredentialSource::Endpoint(endpoint) => endpoint.token().await.map(Credentials::Bearer),
+        }
+    }
+
     async fn authenticate(&self, channel: &Channel) -> Result<Option<Duration>, ChannelError> {
         let auth_failed = |reason: String| ChannelError::AuthenticationFailed {
             address: channel.address(),
             reason: Arc::from(reason),
         };
-        let read;
-        let credentials = match &self.credentials {
-            CredentialSource::Static(credentials) => credentials,
-            CredentialSource::TokenFile(path) => {
-                let token = std::fs::read_to_string(path);
-                let token = token.map_err(|error| auth_failed(format!("cannot read {}: {error}", path.display())))?;
-                read = Credentials::Bearer(Secret::new(token.trim()));
-                &read
-            }
-            CredentialSource::Endpoint(endpoint) => {
-                read = Credentials::Bearer(endpoint.token().await.map_err(auth_failed)?);
-                &read
-            }
-        };
+        let credentials = self.current_credentials().await.map_err(auth_failed)?;
         let mut login =
-            SaslClient::new(self.mechanism, credentials, &random_hex()).map_err(|error| auth_failed(error.into()))?;
+            SaslClient::new(self.mechanism, &credentials, &random_hex()).map_err(|error| auth_failed(error.into()))?;
         self.send_sasl_handshake(channel).await?;
         let version = channel.negotiate_version::<SaslAuthenticateRequest<'_>>(0..=i16::MAX)?;
         let mut message = login.first_message();

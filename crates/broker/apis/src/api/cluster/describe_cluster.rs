@@ -1,18 +1,22 @@
 //! DescribeCluster (KIP-700, KIP-919, KIP-1073): the cluster ID, and either the brokers' endpoints on this listener or
 //! the controllers.
 
+use crate::Broker;
+use crate::request::authorization::SQL_TOPIC;
 use crate::request::caller::Caller;
 use network::Reply;
-use node_context::NodeContext;
+use protocol::custom_tagged_fields::SQL_SERVER_TAG;
 use protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use protocol::messages::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};
+use protocol::wire::UnknownTags;
 use std::borrow::Cow;
 use types::{ApiError, ErrorCode};
 
 const ENDPOINT_TYPE_BROKER: i8 = 1;
 const ENDPOINT_TYPE_CONTROLLER: i8 = 2;
 
-pub(crate) fn handle(context: &NodeContext, caller: &Caller, request: &DescribeClusterRequest) -> Reply {
+pub(crate) fn handle(broker: &Broker, caller: &Caller, request: &DescribeClusterRequest) -> Reply {
+    let context = &broker.context;
     let endpoint_type =
         if caller.is_on_controller_listener() { ENDPOINT_TYPE_CONTROLLER } else { ENDPOINT_TYPE_BROKER };
     if request.endpoint_type != endpoint_type {
@@ -59,6 +63,16 @@ pub(crate) fn handle(context: &NodeContext, caller: &Caller, request: &DescribeC
                 ..DescribeClusterBroker::default()
             })
             .collect(),
+        unknown_tags: sql_server_tag(broker, request),
         ..DescribeClusterResponse::default()
     })
+}
+
+fn sql_server_tag(broker: &Broker, request: &DescribeClusterRequest) -> UnknownTags {
+    if request.unknown_tags.get(SQL_SERVER_TAG).is_none() {
+        return UnknownTags::default();
+    }
+    let mut value = vec![u8::from(broker.context.image().topics().by_name(SQL_TOPIC).is_some())];
+    value.extend_from_slice(broker.sql_server_url.get().map_or("", String::as_str).as_bytes());
+    UnknownTags::single(SQL_SERVER_TAG, value)
 }

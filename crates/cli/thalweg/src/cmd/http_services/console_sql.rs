@@ -1,11 +1,15 @@
-//! Runs the console's SQL statements, each in its own `thalweg-sql` process.
+//! Runs the console's SQL statements on the cluster's SQL server. If the cluster has none, each read-only statement runs
+//! in its own `thalweg-sql` process.
 
+use super::console_sql_server::{self, ROW_BYTES_MAX, SqlServerLocator, check_topics};
 use auth::Credentials;
-use cli_common::sql::{ConsoleCredentials, ConsoleStatement};
+use cli_common::output::Failure;
+use cli_common::sql::{ConsoleCredentials, ConsoleStatement, NO_SQL_SERVER};
+use cli_common::sql_client::strings;
+use config::Properties;
 use console::{MaskingRules, SqlExecutor, SqlRequest, StatementFuture};
 use http_server::BodySender;
 use serde_json::Value;
-use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::{fmt, io};
@@ -17,21 +21,20 @@ use tokio::process::{ChildStdout, Command};
 const MAX_CONCURRENT_STATEMENTS: usize = 16;
 /// The maximum number of concurrent statements per user, or per address if unauthenticated.
 const MAX_STATEMENTS_PER_USER: usize = 4;
-/// The memory limit of one statement, unless that is more than a quarter of the available memory.
+/// The memory limit of one statement's process, unless that is more than a quarter of the available memory.
 const MEMORY_BYTES_MAX: usize = 512 << 20;
-/// The maximum size of one result row.
-const ROW_BYTES_MAX: u64 = 1 << 20;
 
-pub(super) struct SqlProcessRunner {
-    executable: PathBuf,
+pub(super) struct ConsoleSqlExecutor {
+    locator: Arc<SqlServerLocator>,
     access: ClusterAccess,
     /// One entry for each running statement, holding the user name or address that the statement counts against.
     running_statement_owners: Mutex<Vec<Weak<String>>>,
 }
 
-impl SqlProcessRunner {
-    pub(super) fn new(executable: PathBuf, access: ClusterAccess) -> SqlProcessRunner {
-        SqlProcessRunner { executable, access, running_statement_owners: Mutex::default() }
+impl ConsoleSqlExecutor {
+    pub(super) fn new(access: ClusterAccess, settings: &Properties) -> ConsoleSqlExecutor {
+        let locator = Arc::new(SqlServerLocator::new(&access, settings));
+        ConsoleSqlExecutor { locator, access, running_statement_owners: Mutex::default() }
     }
 
     /// Reserves one of the concurrent statement slots for `owner`. The slot is released when the returned `Arc` is
@@ -56,46 +59,56 @@ impl SqlProcessRunner {
     }
 }
 
-impl fmt::Debug for SqlProcessRunner {
+impl fmt::Debug for ConsoleSqlExecutor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SqlProcessRunner").field("program", &self.executable).finish_non_exhaustive()
+        f.debug_struct("ConsoleSqlExecutor").finish_non_exhaustive()
     }
 }
 
-impl SqlExecutor for SqlProcessRunner {
-    fn execute(
-        &self,
-        SqlRequest { principal, credentials, host, statement, masks }: SqlRequest,
-        lines: BodySender,
-    ) -> StatementFuture {
-        let slot = self.acquire_slot(if credentials.is_some() { principal } else { host.to_string() });
-        let credentials = credentials.map(|credentials| match credentials {
-            Credentials::Password { user, password, .. } => {
-                ConsoleCredentials { user: Some(user), secret: password.expose_secret().to_owned() }
-            }
-            Credentials::Bearer(token) => ConsoleCredentials { user: None, secret: token.expose_secret().to_owned() },
-        });
-        let access = self.access.clone();
-        let quarter = usize::try_from(telemetry::memory_limit_bytes() / 4).unwrap_or(usize::MAX);
-        let memory_bytes_max = MEMORY_BYTES_MAX.min(quarter);
-        let request = ConsoleStatement { access, credentials, host, statement, memory_bytes_max };
-        let mut command = Command::new(&self.executable);
-        command.arg("console-statement").stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
+impl SqlExecutor for ConsoleSqlExecutor {
+    fn execute(&self, request: SqlRequest, lines: BodySender) -> StatementFuture {
+        let owner = if request.credentials.is_some() { request.principal.clone() } else { request.host.to_string() };
+        let (slot, locator, access) = (self.acquire_slot(owner), Arc::clone(&self.locator), self.access.clone());
         Box::pin(async move {
             let _slot = slot?;
-            let mut child = command.spawn()?;
-            let (mut input, output) = child.stdin.take().zip(child.stdout.take()).expect("stdin and stdout are piped");
-            input.write_all(&serde_json::to_vec(&request)?).await?;
-            drop(input);
-            forward_results(output, &masks, &lines).await?;
-            match child.wait().await? {
-                status if status.success() => Ok(()),
-                status => Err(io::Error::other(format!(
-                    "the statement failed ({status}); note that each statement is limited to {} MiB of memory",
-                    memory_bytes_max >> 20
-                ))),
+            let server = locator.locate(&request).await.map_err(to_io_error)?;
+            match server {
+                Some(server) => console_sql_server::execute(&server, &request, &lines).await,
+                None if request.is_read_only => execute_in_process(access, request, &lines).await,
+                None => Err(io::Error::other(NO_SQL_SERVER)),
             }
         })
+    }
+}
+
+fn to_io_error(failure: Failure) -> io::Error {
+    io::Error::other(failure.into_message())
+}
+
+async fn execute_in_process(access: ClusterAccess, request: SqlRequest, lines: &BodySender) -> io::Result<()> {
+    let SqlRequest { credentials, host, statement, masks, .. } = request;
+    let credentials = credentials.map(|credentials| match credentials {
+        Credentials::Password { user, password, .. } => {
+            ConsoleCredentials { user: Some(user), secret: password.expose_secret().to_owned() }
+        }
+        Credentials::Bearer(token) => ConsoleCredentials { user: None, secret: token.expose_secret().to_owned() },
+    });
+    let quarter = usize::try_from(telemetry::memory_limit_bytes() / 4).unwrap_or(usize::MAX);
+    let memory_bytes_max = MEMORY_BYTES_MAX.min(quarter);
+    let request = ConsoleStatement { access, credentials, host, statement, memory_bytes_max };
+    let mut command = Command::new(cli_common::sql::executable_path().map_err(to_io_error)?);
+    command.arg("console-statement").stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
+    let mut child = command.spawn()?;
+    let (mut input, output) = child.stdin.take().zip(child.stdout.take()).expect("stdin and stdout are piped");
+    input.write_all(&serde_json::to_vec(&request)?).await?;
+    drop(input);
+    forward_results(output, &masks, lines).await?;
+    match child.wait().await? {
+        status if status.success() => Ok(()),
+        status => Err(io::Error::other(format!(
+            "the statement failed ({status}); note that each statement is limited to {} MiB of memory",
+            memory_bytes_max >> 20
+        ))),
     }
 }
 
@@ -105,24 +118,19 @@ async fn forward_results(output: ChildStdout, masks: &MaskingRules, lines: &Body
     let mut output = BufReader::new(output);
     loop {
         let mut line = Vec::new();
-        let length = (&mut output).take(ROW_BYTES_MAX).read_until(b'\n', &mut line).await?;
+        let length = (&mut output).take(ROW_BYTES_MAX as u64).read_until(b'\n', &mut line).await?;
         if !line.ends_with(b"\n") {
             let too_large =
                 || io::Error::other("a row is larger than 1 MiB; select fewer columns, or use `thalweg sql`");
-            return if length as u64 == ROW_BYTES_MAX { Err(too_large()) } else { Ok(()) };
+            return if length == ROW_BYTES_MAX { Err(too_large()) } else { Ok(()) };
         }
         let control: Value = if line.starts_with(b"{\"row\"") { Value::Null } else { serde_json::from_slice(&line)? };
         if let Some(message) = control["error"].as_str() {
             return Err(io::Error::other(message));
         }
-        let Some(topics) = control["topics"].as_array() else {
-            lines.send(line.into()).await.map_err(io::Error::other)?;
-            continue;
-        };
-        if let Some(topic) = topics.iter().filter_map(Value::as_str).find(|topic| masks.applies_to(topic)) {
-            return Err(io::Error::other(format!(
-                "topic {topic} has masked fields, so it cannot be queried from this console"
-            )));
+        match control.get("topics") {
+            Some(topics) => check_topics(&strings(topics), masks)?,
+            None => lines.send(line.into()).await.map_err(io::Error::other)?,
         }
     }
 }
@@ -133,7 +141,7 @@ mod tests {
 
     #[test]
     fn one_user_cannot_take_every_concurrent_statement_slot() {
-        let processes = SqlProcessRunner::new(PathBuf::new(), ClusterAccess::default());
+        let processes = ConsoleSqlExecutor::new(ClusterAccess::default(), &Properties::default());
         let take = |owner: &str| processes.acquire_slot(owner.to_owned());
         let mut slots: Vec<_> = std::iter::from_fn(|| take("alice").ok()).collect();
         assert_eq!(slots.len(), MAX_STATEMENTS_PER_USER);

@@ -4,11 +4,12 @@
 //! The node validates as much as it can before starting them, so an invalid setting or a port that is in use prevents
 //! the node from starting. If a child process fails later, the node keeps running.
 
-use crate::cmd::http_services::read_console_settings;
+use crate::cmd::http_services::{SQL_SERVER_SETTING, read_console_settings};
 use auth::{Mechanism, ScramCredential, ScramHash};
 use authorizer::Action;
 use cli_common::options::LogOptions;
 use cli_common::output::Failure;
+use cli_common::sql::FORWARDING_SECRET_SETTING;
 use config::{NodeConfig, SecurityProtocol};
 use http_server::{ListenError, Listener, ListenerOptions};
 use server::{Node, ServiceHost};
@@ -73,28 +74,56 @@ pub(super) fn start_service_processes(node: &Node, log: &LogOptions) -> Result<V
     let is_enabled = |process: &ChildProcessKind| {
         process.ports.iter().any(|(_, name, _)| non_empty_config_value(&config, name).is_some())
     };
+    let (mut sql, mut settings) = (None, BTreeMap::new());
+    if is_enabled(&SQL_SERVER) {
+        let Some(configured) = non_empty_config_value(&config, "thalweg.sql.listen") else {
+            return Err(Failure::msg("thalweg.sql.postgres.listen (--postgres) needs thalweg.sql.listen (--sql)"));
+        };
+        let secret = (FORWARDING_SECRET_SETTING.to_owned(), network::random_hex());
+        let names =
+            ["thalweg.sql.export.config.file", "thalweg.sql.spill.max.bytes", "thalweg.sql.statement.memory.max.bytes"];
+        let setting = |name: &str| Some((name.to_owned(), non_empty_config_value(&config, name)?.to_owned()));
+        let state_dir = ("thalweg.sql.state.dir".to_owned(), create_sql_state_dir(&config)?);
+        let sql_settings = names.into_iter().filter_map(setting).chain([state_dir, secret.clone()]).collect();
+        let spec = SQL_SERVER.process_spec(cli_common::sql::executable_path()?, &host, log, sql_settings)?;
+        if let Some((_, listener)) = spec.listeners.iter().find(|(port, _)| *port == ServicePort::Sql) {
+            node.advertise_sql_server(advertised_url(configured, listener));
+            settings.extend([secret, (SQL_SERVER_SETTING.to_owned(), local_url(listener))]);
+        }
+        sql = Some(spec);
+    }
     let mut specs = Vec::new();
     if is_enabled(&HTTP_SERVICES) {
         read_console_settings(&|name| config.value(name), &cluster_access(&host))?;
         let is_console = |name: &&str| name.starts_with("thalweg.console.") || *name == "thalweg.audit.log";
         let names = config::broker_rows().iter().map(|row| row.name).filter(is_console);
-        let settings = names.filter_map(|name| Some((name.to_owned(), config.value(name)?.to_owned()))).collect();
+        settings.extend(names.filter_map(|name| Some((name.to_owned(), config.value(name)?.to_owned()))));
         specs.push(HTTP_SERVICES.process_spec(current_executable()?, &host, log, settings)?);
     }
-    if is_enabled(&SQL_SERVER) {
-        if non_empty_config_value(&config, "thalweg.sql.listen").is_none() {
-            return Err(Failure::msg("thalweg.sql.postgres.listen (--postgres) needs thalweg.sql.listen (--sql)"));
-        }
-        let names =
-            ["thalweg.sql.export.config.file", "thalweg.sql.spill.max.bytes", "thalweg.sql.statement.memory.max.bytes"];
-        let setting = |name: &str| Some((name.to_owned(), non_empty_config_value(&config, name)?.to_owned()));
-        let state_dir = ("thalweg.sql.state.dir".to_owned(), create_sql_state_dir(&config)?);
-        let settings = names.into_iter().filter_map(setting).chain([state_dir]).collect();
-        specs.push(SQL_SERVER.process_spec(cli_common::sql::executable_path()?, &host, log, settings)?);
-    }
+    specs.extend(sql);
     let supervisors: Vec<Supervisor> = specs.into_iter().map(supervise).collect::<Result<_, _>>()?;
     supervisors.iter().for_each(|supervisor| node.report_service(supervisor.status_reporter()));
     Ok(supervisors)
+}
+
+/// Returns the URL under which clients find a listener. With TLS, it has the configured host, which the certificate
+/// names. Without TLS, it has the bound address, because another process could listen at the host's other addresses.
+fn advertised_url(configured: &str, listener: &Listener) -> String {
+    match configured.trim_end_matches('/').rsplit_once(':') {
+        Some((scheme_and_host, _)) if listener.is_secure() && !listener.address().ip().is_unspecified() => {
+            format!("{scheme_and_host}:{}", listener.address().port())
+        }
+        _ => listener.to_string(),
+    }
+}
+
+/// Returns the URL at which the node's other processes reach a listener.
+fn local_url(listener: &Listener) -> String {
+    if listener.address().ip().is_unspecified() {
+        format!("{}://127.0.0.1:{}", if listener.is_secure() { "https" } else { "http" }, listener.address().port())
+    } else {
+        listener.to_string()
+    }
 }
 
 /// Starts the demo's console for a cluster without security. Returns its process and its URL.

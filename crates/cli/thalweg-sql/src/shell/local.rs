@@ -1,0 +1,244 @@
+//! Runs the shell's statements in its own process, with a catalog and persistent queries that end when it exits.
+
+use super::Statement;
+use super::copy::CopyOutput;
+use super::rows::{RowPrinter, print_listing, print_message, print_warnings};
+use cli_common::options::{ConnectionArgs, OutputFormat};
+use cli_common::output::{self, Failure};
+use cli_common::signals::ShutdownSignals;
+use cli_common::time::now_ms;
+use client::{Admin, Client};
+use http_server::{Listener, ListenerLimits, ListenerOptions};
+use schema_registry::ClusterConnectionConfig;
+use sql_planner::{Catalog, PersistentQuery, StatementOutcome, Type, Value};
+use sql_server::{
+    BuiltInRegistry, Error, Query, QueryRunner, QueryTimeouts, RemoteRegistry, RowSink, Session, StatementResult,
+};
+use std::io;
+use std::sync::Arc;
+use streams::StreamsOptions;
+use tokio::task::LocalSet;
+
+/// A user's SQL session and the queries started in it.
+pub(super) struct LocalSession {
+    session: Session,
+    format: OutputFormat,
+    cluster: ClusterConnectionConfig,
+    /// Runs the persistent queries. `None` until the first such query starts.
+    queries: Option<QueryRunner>,
+    /// Number of persistent queries started so far.
+    started_query_count: usize,
+}
+
+impl LocalSession {
+    pub(super) fn new(
+        client: Client,
+        connection: &ConnectionArgs,
+        schema_registry: Option<&str>,
+    ) -> Result<LocalSession, Failure> {
+        let cluster = ClusterConnectionConfig {
+            bootstrap: connection.bootstrap_servers()?,
+            security: connection.client_security()?,
+        };
+        let timeouts =
+            QueryTimeouts { stall_timeout: connection.timeout(), push_idle_timeout: connection.explicit_timeout() };
+        let catalog = Catalog::new(now_ms).with_schema_lookup(Arc::new(BuiltInRegistry::new(cluster.clone())));
+        let mut session = Session::new(client, catalog, timeouts);
+        let settings = connection.load_client_config()?;
+        let config = |name: &str| settings.get(name).map(str::to_owned);
+        if let Some(url) = schema_registry.or_else(|| settings.get("schema.registry.url")) {
+            session = session.with_registry(RemoteRegistry::new(url, &config).map_err(Failure::msg)?);
+        }
+        Ok(LocalSession { session, format: connection.output, cluster, queries: None, started_query_count: 0 })
+    }
+
+    pub(super) async fn execute(&mut self, statement: &Statement<'_>) -> Result<(), Failure> {
+        let result = match self.session.execute(statement.text.as_str()).await {
+            Err(Error::InvalidStatement(error)) => return Err(statement.text.error_at(error.pos, error.message)),
+            result => result?,
+        };
+        match result {
+            StatementResult::Done { message, warnings, .. } => {
+                print_message(self.format, &message);
+                print_warnings(&warnings);
+                Ok(())
+            }
+            StatementResult::Listing { columns, rows } => print_listing(self.format, &columns, &rows),
+            StatementResult::Rows(query) => print_rows(query, self.format).await,
+            StatementResult::Copy(mut copy) => {
+                let mut output = CopyOutput::create(statement.file)?;
+                while let Some(bytes) = copy.next_chunk().await? {
+                    output.write(&bytes)?;
+                }
+                print_message(self.format, &output.finish(copy.row_count())?);
+                print_warnings(&copy.warnings());
+                Ok(())
+            }
+            StatementResult::Local(outcome) => self.handle_outcome(outcome).await,
+        }
+    }
+
+    /// Returns the names of the streams and tables, and of their columns.
+    pub(super) fn names(&self) -> Vec<String> {
+        let mut names = Vec::new();
+        for source in self.session.catalog.sources() {
+            names.push(source.name.clone());
+            names.extend(source.fields().map(|(name, ..)| name.to_owned()));
+        }
+        names
+    }
+
+    /// Serves Postgres clients until the process receives a shutdown signal.
+    pub(super) async fn serve_postgres(&self, port: u16) -> Result<(), Failure> {
+        let session = self.session.clone();
+        let cannot = |error: io::Error| Failure::msg(format!("cannot listen on port {port}: {error}"));
+        let options = ListenerOptions {
+            limits: sql_server::postgres_limits(&ListenerLimits::default()),
+            ..ListenerOptions::default()
+        };
+        let listener = Listener::open(&format!("127.0.0.1:{port}"), &options)?;
+        let mut endings = ShutdownSignals::new()?;
+        output::print_line(format_args!("ready {}", listener.address()))?;
+        let clients = LocalSet::new();
+        tokio::select! {
+            error = clients.run_until(sql_server::serve_postgres(listener, session, None, None)) => Err(cannot(error)),
+            () = endings.next() => Ok(()),
+        }
+    }
+
+    /// Waits until all persistent queries have stopped, or the process receives a shutdown signal.
+    pub(super) async fn wait_for_queries(&mut self) -> Result<(), Failure> {
+        let Some(queries) = &mut self.queries else { return Ok(()) };
+        let mut endings = ShutdownSignals::new()?;
+        tokio::select! {
+            () = endings.next() => {}
+            () = queries.wait_until_all_stopped() => {}
+        }
+        Ok(())
+    }
+
+    /// Stops the persistent queries. Fails if one of them has failed.
+    pub(super) async fn stop_queries(self) -> Result<(), Failure> {
+        let Some(mut queries) = self.queries else { return Ok(()) };
+        Ok(queries.stop_all().await?)
+    }
+
+    async fn handle_outcome(&mut self, outcome: StatementOutcome) -> Result<(), Failure> {
+        let format = self.format;
+        match outcome {
+            StatementOutcome::SourceDeclared(source) => {
+                self.session.prepare_topic(&source).await?;
+                print_message(format, &format!("declared {} until this process exits", source.name));
+                Ok(())
+            }
+            StatementOutcome::DeleteTopic(topic) => {
+                Ok(Admin::new(self.session.client.clone()).delete_topic(&topic).await?)
+            }
+            StatementOutcome::StartPersistentQuery(query) => self.start_query(query).await,
+            StatementOutcome::Queries => {
+                let row = |query: &sql_server::QuerySummary| {
+                    vec![query.id.clone(), query.state.ksql_name().to_owned(), query.into.clone(), query.topic.clone()]
+                };
+                let rows: Vec<Vec<String>> =
+                    self.queries.iter().flat_map(QueryRunner::list).map(|query| row(&query)).collect();
+                print_listing(format, &["Query", "State", "Writes", "Topic"].map(str::to_owned), &rows)
+            }
+            StatementOutcome::ControlQuery { action, query } => {
+                let none = || Failure::msg("no query is running; SHOW QUERIES lists the queries of this process");
+                let steered =
+                    self.queries.as_mut().ok_or_else(none)?.apply_control_action(action, query.as_deref()).await?;
+                output::print_empty_notice(format, &format!("applied the statement to {}", steered.join(", ")));
+                Ok(())
+            }
+            StatementOutcome::ExplainQuery(id) => {
+                let none =
+                    || Failure::msg("no query is running; to see the plan of a new query, use EXPLAIN SELECT ...");
+                output::print_line(self.queries.as_ref().ok_or_else(none)?.explain(&id)?)
+            }
+            _ => Err(Failure::msg("this statement is not supported without a SQL server")),
+        }
+    }
+
+    /// Starts a persistent query. If the same statement has run before, the query resumes where it last stopped.
+    async fn start_query(&mut self, query: Arc<PersistentQuery>) -> Result<(), Failure> {
+        self.session.create_output_topic(&query).await?;
+        if self.queries.is_none() {
+            let options = query_streams_options(&self.session.client, &self.cluster).await?;
+            let report = |id: &str, error: &sql_server::Error| eprintln!("thalweg: query {id} has stopped: {error}");
+            self.queries = Some(QueryRunner::new(&self.cluster, options, report)?);
+        }
+        self.started_query_count += 1;
+        let (name, topic) = (&query.into.name, &query.into.topic);
+        let (id, application) =
+            (format!("{}_{name}_{}", query.kind, self.started_query_count), format!("sql-{}", to_file_name(&query.id)));
+        let message = format!("writing {name} to topic {topic} until this process exits");
+        let (query, application) =
+            sql_server::partition_standalone_query(&self.session.client, &query, &application).await?;
+        if let Some(queries) = &mut self.queries {
+            queries.start(&id, &application, query, false).await;
+        }
+        output::print_empty_notice(self.format, &message);
+        Ok(())
+    }
+}
+
+async fn print_rows(query: Query, format: OutputFormat) -> Result<(), Failure> {
+    let (names, types): (Vec<String>, Vec<Type>) = query.columns().into_iter().unzip();
+    let mut rows = ValuePrinter { printer: RowPrinter::new(names, format, query.is_continuous()), types, format };
+    let warnings = match query.run(&mut rows).await {
+        Err(Error::Disconnected) => return Err(Failure::BrokenPipe),
+        warnings => warnings?,
+    };
+    rows.printer.finish()?;
+    print_warnings(&warnings);
+    Ok(())
+}
+
+/// Formats values as the SQL server does, and prints them.
+struct ValuePrinter {
+    printer: RowPrinter,
+    types: Vec<Type>,
+    format: OutputFormat,
+}
+
+impl RowSink for ValuePrinter {
+    fn push(&mut self, row: &[Value]) -> Result<(), Error> {
+        let format_cell = |(value, data_type): (&Value, &Type)| match self.format {
+            OutputFormat::Json => sql_planner::to_readable_json(value, data_type),
+            OutputFormat::Text => sql_planner::to_text(value, data_type),
+        };
+        let cells: Vec<String> = row.iter().zip(&self.types).map(format_cell).collect();
+        self.printer.push(cells.as_slice()).map_err(output_error)
+    }
+
+    async fn flush(&mut self) -> Result<(), Error> {
+        self.printer.pause().map_err(output_error)
+    }
+
+    fn row_count(&self) -> usize {
+        self.printer.row_count()
+    }
+}
+
+fn output_error(error: io::Error) -> Error {
+    match error.kind() {
+        io::ErrorKind::BrokenPipe => Error::Disconnected,
+        _ => Error::Other(format!("cannot write the output: {error}")),
+    }
+}
+
+/// Returns the options for queries run by this process.
+async fn query_streams_options(client: &Client, cluster: &ClusterConnectionConfig) -> Result<StreamsOptions, Failure> {
+    let mut options = StreamsOptions::with_bootstrap(&cluster.bootstrap);
+    options.client.channel.security = cluster.security.clone();
+    // Keep state per cluster, because another cluster may have topics with the same names.
+    let id = client.refresh_all().await?.cluster_id.clone().unwrap_or_default();
+    options.state_dir = options.state_dir.join(to_file_name(&id));
+    Ok(options)
+}
+
+/// Converts a name to one that is valid for a topic or directory, by replacing special characters with `-`. A quoted
+/// SQL identifier may contain such characters.
+fn to_file_name(name: &str) -> String {
+    name.chars().map(|c| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' }).collect()
+}

@@ -1,0 +1,121 @@
+//! Sends the console's SQL statements to the cluster's SQL server, with the credentials of the console's user.
+
+use auth::Secret;
+use cli_common::output::Failure;
+use cli_common::sql::{CONSOLE_ROWS_MAX, FORWARDING_SECRET_SETTING, console_row_limit_warning};
+use cli_common::sql_client::{ResultPart, SqlServer, StatementResponse, find_server, strings, text_cells};
+use config::Properties;
+use console::{MaskingRules, SqlRequest};
+use http_server::BodySender;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::io;
+use supervisor::ClusterAccess;
+
+/// The setting that holds the URL of the console's SQL server. Without it, the console asks the brokers.
+pub(crate) const SQL_SERVER_SETTING: &str = "sql.server.url";
+/// The maximum size of one result row.
+pub(super) const ROW_BYTES_MAX: usize = 1 << 20;
+
+/// Selects the SQL server for a statement.
+pub(super) struct SqlServerLocator {
+    url: Option<String>,
+    /// Set if `url` is the SQL server of the console's own node.
+    forwarding_secret: Option<Secret>,
+    /// Whether the console must report its user's address. Only the SQL server of its own node trusts that report.
+    needs_forwarding: bool,
+    tls_configs: BTreeMap<String, String>,
+}
+
+impl SqlServerLocator {
+    pub(super) fn new(access: &ClusterAccess, settings: &Properties) -> SqlServerLocator {
+        let forwarding_secret = settings.get(FORWARDING_SECRET_SETTING).map(Secret::new);
+        let mut tls_configs = access.service.properties.clone();
+        if forwarding_secret.is_some() {
+            // The node's own server is reached at its bound address, which the node's certificate need not name.
+            tls_configs.extend(access.tls.clone().unwrap_or_default());
+            tls_configs.insert("ssl.endpoint.identification.algorithm".to_owned(), String::new());
+        }
+        let url = settings.get(SQL_SERVER_SETTING).map(str::to_owned);
+        SqlServerLocator { url, forwarding_secret, needs_forwarding: access.acts_for_users, tls_configs }
+    }
+
+    /// Returns `None` if the cluster has no SQL server.
+    pub(super) async fn locate(&self, request: &SqlRequest) -> Result<Option<SqlServer>, Failure> {
+        let config = |name: &str| self.tls_configs.get(name).cloned();
+        if let Some(url) = &self.url {
+            let server = SqlServer::new(url, &config, request.credentials.as_ref())?;
+            return Ok(Some(match &self.forwarding_secret {
+                Some(secret) => server.forwarding_for(request.host, secret),
+                None => server,
+            }));
+        }
+        let found = find_server(&request.client, &config, request.credentials.as_ref()).await?;
+        if found.is_some() && self.needs_forwarding {
+            return Err(Failure::msg(
+                "this node runs no SQL server, and the server of another node could not apply the ACLs for your \
+                 address. Start this node with --sql, or open the console of a node that was",
+            ));
+        }
+        Ok(found)
+    }
+}
+
+/// Runs a statement on `server`, and forwards its result to the browser.
+pub(super) async fn execute(server: &SqlServer, request: &SqlRequest, lines: &BodySender) -> io::Result<()> {
+    let body = json!({
+        "sql": request.statement,
+        "cells": "text",
+        "properties": request.settings["properties"],
+        "sessionVariables": request.settings["sessionVariables"],
+    });
+    if !request.masks.is_empty() {
+        // Check the topics before the statement reads anything, because even an error can reveal a masked value.
+        let mut plan_only = body.clone();
+        plan_only["planOnly"] = json!(true);
+        check_topics(&strings(&start(server, &plan_only).await?.header["topics"]), &request.masks)?;
+    }
+    let mut response = start(server, &body).await?;
+    check_topics(&strings(&response.header["topics"]), &request.masks)?;
+    let send = async |line: Value| lines.send(format!("{line}\n").into()).await.map_err(io::Error::other);
+    if let Some(columns) = response.header.get("columnNames") {
+        send(json!({"columns": columns})).await?;
+    }
+    let mut row_count = 0;
+    let end = loop {
+        match response.next_part().await.map_err(io::Error::other)? {
+            ResultPart::Row(_) if row_count == CONSOLE_ROWS_MAX => {
+                break json!({"warnings": [console_row_limit_warning()]});
+            }
+            ResultPart::Row(row) => {
+                let cells = text_cells(&row).map_err(io::Error::other)?;
+                send(json!({"row": cells})).await?;
+            }
+            ResultPart::Data(_) => return Err(io::Error::other("the console cannot save files; use `thalweg sql`")),
+            ResultPart::End(end) => break end,
+        }
+        row_count += 1;
+    };
+    if response.header["kind"] == "done" {
+        let settings = json!({"properties": end["properties"], "sessionVariables": end["sessionVariables"]});
+        send(json!({"message": end["message"], "settings": settings})).await?;
+    }
+    for warning in strings(&end["warnings"]) {
+        send(json!({"warning": warning})).await?;
+    }
+    Ok(())
+}
+
+async fn start(server: &SqlServer, body: &Value) -> io::Result<StatementResponse> {
+    server.execute(body, ROW_BYTES_MAX).await.map_err(|error| io::Error::other(error.message))
+}
+
+/// Fails if the console is configured to hide fields in one of `topics`.
+pub(super) fn check_topics(topics: &[String], masks: &MaskingRules) -> io::Result<()> {
+    match topics.iter().find(|topic| masks.applies_to(topic)) {
+        Some(topic) => {
+            Err(io::Error::other(format!("topic {topic} has masked fields, so it cannot be queried from this console")))
+        }
+        None => Ok(()),
+    }
+}
