@@ -41,8 +41,8 @@ const WORKSPACE_TEST_PACKAGES: [&str; 3] = ["--workspace", "--exclude=thalweg-si
 /// dependencies. Cargo enables the features of dev-dependencies only if a test or an example is selected.
 pub(crate) const WITH_TEST_FEATURES: &str = "--example=word_count";
 
-/// Name filters that select the conformance and crash scenarios that need `thalweg-sql`. A new scenario only needs `sql`
-/// in its name.
+/// Name filters that select the conformance and crash scenarios that need `thalweg-sql`. A new scenario only needs
+/// `sql` in its name.
 const SQL_SCENARIO_FILTERS: [&str; 14] = [
     "sql",
     "an_aggregate_stays_exact",
@@ -173,8 +173,8 @@ fn fetch_external_tools(steps: &StepRunner<'_>) -> Result<(), String> {
     steps.run("peers", &[&this.display().to_string(), "peers"])
 }
 
-/// Runs the tests of all crates except the simulator and fuzz crates, which [`run_optimized_tests`] covers. Examples are
-/// left to Clippy, because linking them would only take time. The tests leave a core idle, on which `meanwhile` runs.
+/// Runs the tests of all crates except the simulator and fuzz crates, which [`run_optimized_tests`] covers. Examples
+/// are left to Clippy, to save linking them. The tests leave a core idle, on which `meanwhile` runs.
 fn run_workspace_tests(steps: &StepRunner<'_>, meanwhile: impl FnOnce()) {
     let command = [&["env", PROPTEST_SEED_ENV, "cargo", "test"], &WORKSPACE_TEST_PACKAGES[..]].concat();
     let compile = [&command[..], &["--tests", "--no-run"]].concat();

@@ -95,7 +95,8 @@ pub struct ServerArgs {
     pub log: LogOptions,
 }
 
-/// A SQL statement from the console of a cluster without a SQL server, sent to the standard input of `thalweg-sql console-statement`.
+/// A SQL statement from the console of a cluster without a SQL server, sent to the standard input of
+/// `thalweg-sql console-statement`.
 ///
 /// The process responds with JSON lines. It first writes `{"topics": [..]}`, before it reads any record. It then writes
 /// the result in the format described at `console::SqlExecutor`. If the statement fails, it writes `{"error": ".."}`.

@@ -102,8 +102,8 @@ pub(crate) async fn execute(
     Ok(Response { status: 200, content_type: Some(NDJSON_CONTENT_TYPE.to_owned()), body }.into())
 }
 
-/// Replaces the comments before a statement's first word with spaces, so that the SQL engine sees the same first word as
-/// [`is_read_only`], however it reads comments.
+/// Replaces the comments before a statement's first word with spaces, so that the SQL engine sees the same first word
+/// as [`is_read_only`], however it reads comments.
 fn blank_leading_comments(statement: &str) -> String {
     let mut rest = statement.trim_start();
     loop {

@@ -1,5 +1,5 @@
-//! Runs the console's SQL statements on the cluster's SQL server. If the cluster has none, each read-only statement runs
-//! in its own `thalweg-sql` process.
+//! Runs the console's SQL statements on the cluster's SQL server. If the cluster has none, each read-only statement
+//! runs in its own `thalweg-sql` process.
 
 use super::console_sql_server::{self, ROW_BYTES_MAX, SqlServerLocator, check_topics};
 use auth::Credentials;
