@@ -10,7 +10,6 @@ use cli_common::sql::{
     CONSOLE_ROWS_MAX, ConsoleCredentials, ConsoleStatement, NO_SQL_SERVER, console_row_limit_warning,
 };
 use cli_common::time::now_ms;
-use client::Client;
 use schema_registry::AuthenticatedUsers;
 use serde_json::{Value as Json, json};
 use sql_planner::{Catalog, StatementOutcome, Type, Value};

@@ -163,10 +163,13 @@ impl Shell {
     async fn run_until_interrupted(&mut self, input: &str) -> Result<(), Failure> {
         let mut interrupt = signal(SignalKind::interrupt())
             .map_err(|error| Failure::msg(format!("failed to install a signal handler: {error}")))?;
-        tokio::select! {
+        let outcome = tokio::select! {
             outcome = self.run_statements(input) => outcome,
             _ = interrupt.recv() => Err(Failure::msg("statement canceled")),
-        }
+        };
+        // Let the connection of an abandoned statement close before the prompt blocks this thread.
+        tokio::task::yield_now().await;
+        outcome
     }
 
     /// Runs statements in order, stopping at the first error.

@@ -1,9 +1,9 @@
 //! `COPY (query) TO 'file'`: the statement runs as `COPY .. TO STDOUT`, and the shell writes the file.
 
 use cli_common::output::{self, Failure};
+use sql_planner::{ScriptToken, ScriptTokenKind, scan_tokens};
 use std::fs::File;
 use std::io::{self, Write};
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 /// A `COPY` statement whose target is a file on the shell's machine.
@@ -17,34 +17,32 @@ pub(super) struct CopyToFile {
 impl CopyToFile {
     /// Returns `None` for any other statement. Without a `FORMAT` option, the file's extension selects the format.
     pub(super) fn parse(statement: &str) -> Result<Option<CopyToFile>, Failure> {
-        let is_word = |token: &Range<usize>, word: &str| statement[token.clone()].eq_ignore_ascii_case(word);
-        let mut tokens = tokens(statement);
-        if !tokens.next().is_some_and(|first| is_word(&first, "COPY")) {
+        let mut tokens = scan_tokens(statement);
+        if !tokens.next().is_some_and(|first| first.is("COPY")) {
             return Ok(None);
         }
         let mut depth = 0;
         let to = tokens.find(|token| {
-            depth += i32::from(is_word(token, "(")) - i32::from(is_word(token, ")"));
-            depth == 0 && is_word(token, "TO")
+            depth += i32::from(token.is("(")) - i32::from(token.is(")"));
+            depth == 0 && token.is("TO")
         });
-        let Some(target) = to.and_then(|_| tokens.next()) else { return Ok(None) };
-        let Some(name) = statement[target.clone()].strip_prefix('\'').and_then(|name| name.strip_suffix('\'')) else {
-            return Ok(None);
-        };
+        let target = to.and_then(|_| tokens.next()).filter(|target| target.kind == ScriptTokenKind::Text);
+        let Some(target) = target else { return Ok(None) };
+        let (name, target_end) = (target.unquoted(), target.pos + target.text.len());
         if name.contains("${") {
             return Err(Failure::msg("variables are not substituted in the file name of a COPY statement"));
         }
-        let path = PathBuf::from(name.replace("''", "'"));
-        let options: Vec<Range<usize>> = tokens.collect();
+        let path = PathBuf::from(name);
+        let options: Vec<ScriptToken<'_>> = tokens.collect();
         let mut rewritten = statement.to_owned();
-        if !options.iter().any(|token| is_word(token, "FORMAT")) {
+        if !options.iter().any(|token| token.is("FORMAT")) {
             let format = format_of(&path)?;
-            match options.iter().find(|token| is_word(token, "(")) {
-                Some(open) => rewritten.insert_str(open.end, &format!("FORMAT {format}, ")),
-                None => rewritten.insert_str(target.end, &format!(" (FORMAT {format})")),
+            match options.iter().find(|token| token.is("(")) {
+                Some(open) => rewritten.insert_str(open.pos + 1, &format!("FORMAT {format}, ")),
+                None => rewritten.insert_str(target_end, &format!(" (FORMAT {format})")),
             }
         }
-        rewritten.replace_range(target, " STDOUT ");
+        rewritten.replace_range(target.pos..target_end, " STDOUT ");
         Ok(Some(CopyToFile { path, statement: rewritten }))
     }
 }
@@ -59,38 +57,6 @@ fn format_of(path: &Path) -> Result<&'static str, Failure> {
             path.display()
         ))),
     }
-}
-
-/// Returns the positions of the words, quoted texts and other characters of a statement, without its comments.
-fn tokens(text: &str) -> impl Iterator<Item = Range<usize>> {
-    let is_word_char = |c: char| c.is_alphanumeric() || c == '_';
-    let end_after =
-        move |from: usize, end: &str| text[from..].find(end).map_or(text.len(), |length| from + length + end.len());
-    let mut at = 0;
-    std::iter::from_fn(move || {
-        loop {
-            let (start, rest) = (at, &text[at..]);
-            let first = rest.chars().next()?;
-            at += first.len_utf8();
-            if rest.starts_with("--") {
-                at = end_after(start, "\n");
-            } else if rest.starts_with("/*") {
-                at = end_after(start + 2, "*/");
-            } else if matches!(first, '\'' | '"' | '`') {
-                at = end_after(at, &rest[..1]);
-                // A doubled quote continues the text.
-                while text[at..].starts_with(first) {
-                    at = end_after(at + 1, &rest[..1]);
-                }
-                return Some(start..at);
-            } else if is_word_char(first) {
-                at = start + rest.find(|c| !is_word_char(c)).unwrap_or(rest.len());
-                return Some(start..at);
-            } else if !first.is_whitespace() {
-                return Some(start..at);
-            }
-        }
-    })
 }
 
 /// The destination of a `COPY`: standard output, or a file that appears only when it is complete.

@@ -74,7 +74,7 @@ pub(super) fn start_service_processes(node: &Node, log: &LogOptions) -> Result<V
     let is_enabled = |process: &ChildProcessKind| {
         process.ports.iter().any(|(_, name, _)| non_empty_config_value(&config, name).is_some())
     };
-    let (mut sql, mut settings) = (None, BTreeMap::new());
+    let (mut sql, mut settings) = (None, BTreeMap::<String, String>::new());
     if is_enabled(&SQL_SERVER) {
         let Some(configured) = non_empty_config_value(&config, "thalweg.sql.listen") else {
             return Err(Failure::msg("thalweg.sql.postgres.listen (--postgres) needs thalweg.sql.listen (--sql)"));
