@@ -70,10 +70,7 @@ pub(super) async fn execute(server: &SqlServer, request: &SqlRequest, lines: &Bo
         "sessionVariables": request.settings["sessionVariables"],
     });
     if !request.masks.is_empty() {
-        // Check the topics before the statement reads anything, because even an error can reveal a masked value.
-        let mut plan_only = body.clone();
-        plan_only["planOnly"] = json!(true);
-        check_topics(&strings(&start(server, &plan_only).await?.header["topics"]), &request.masks)?;
+        check_plan(server, request, &body).await?;
     }
     let mut response = start(server, &body).await?;
     check_topics(&strings(&response.header["topics"]), &request.masks)?;
@@ -104,6 +101,20 @@ pub(super) async fn execute(server: &SqlServer, request: &SqlRequest, lines: &Bo
         send(json!({"warning": warning})).await?;
     }
     Ok(())
+}
+
+/// Checks the topics of a query before it reads anything, because even its error could reveal a masked value.
+async fn check_plan(server: &SqlServer, request: &SqlRequest, body: &Value) -> io::Result<()> {
+    let statement = request.statement.trim_start().to_ascii_uppercase();
+    if statement.starts_with("EXPLAIN") && (statement.contains("ANALYZE") || statement.contains("${")) {
+        return Err(io::Error::other("this console masks fields, so EXPLAIN supports neither ANALYZE nor variables"));
+    }
+    if !["SELECT", "TABLE", "VALUES", "WITH", "("].iter().any(|first| statement.starts_with(*first)) {
+        return Ok(());
+    }
+    let mut explain = body.clone();
+    explain["sql"] = json!(format!("EXPLAIN {}", request.statement));
+    check_topics(&strings(&start(server, &explain).await?.header["topics"]), &request.masks)
 }
 
 async fn start(server: &SqlServer, body: &Value) -> io::Result<StatementResponse> {
