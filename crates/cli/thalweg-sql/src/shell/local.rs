@@ -137,11 +137,12 @@ impl LocalSession {
             StatementOutcome::StartPersistentQuery(query) => self.start_query(query).await,
             StatementOutcome::Queries => {
                 let row = |query: &sql_server::QuerySummary| {
-                    vec![query.id.clone(), query.state.ksql_name().to_owned(), query.into.clone(), query.topic.clone()]
+                    let state = query.state.ksql_name().to_owned();
+                    vec![query.id.clone(), state, query.into.clone(), query.topic.clone(), query.skipped.to_string()]
                 };
                 let rows: Vec<Vec<String>> =
                     self.queries.iter().flat_map(QueryRunner::list).map(|query| row(&query)).collect();
-                print_listing(format, &["Query", "State", "Writes", "Topic"].map(str::to_owned), &rows)
+                print_listing(format, &["Query", "State", "Writes", "Topic", "Skipped"].map(str::to_owned), &rows)
             }
             StatementOutcome::ControlQuery { action, query } => {
                 let none = || Failure::msg("no query is running; SHOW QUERIES lists the queries of this process");
