@@ -194,13 +194,11 @@ pub(super) fn services_use_cluster_auth(context: &ScenarioContext<'_>) -> Result
     std::fs::write(&admin, lines).context("writing the client configuration")?;
     let thalweg = |words: &[&str]| {
         let mut command = Command::new(&exe);
-        command.args(words).args(["-b", &address, "--command-config"]).arg(&admin);
-        run(&mut command, CLIENT_DEADLINE).map(drop)
+        run(command.args(words).args(["-b", &address, "--command-config"]).arg(&admin), CLIENT_DEADLINE).map(drop)
     };
     thalweg(&["topic", "create", "rides", "fares"])?;
     thalweg(&["acl", "allow", "alice", "produce", "--topic", "rides"])?;
-    // The shell fails unless it can log in to the SQL server over TLS.
-    thalweg(&["sql", "-e", "SHOW QUERIES"])?;
+    thalweg(&["sql", "-e", "SHOW QUERIES"])?; // fails unless the shell logs in to the SQL server over TLS
     let schema = Some(("application/json", r#"{"schema": "\"string\""}"#));
     let records = Some(("application/vnd.kafka.json.v2+json", r#"{"records": [{"value": 1}]}"#));
     let (rides, fares) = ("/subjects/rides-value/versions", "/subjects/fares-value/versions");

@@ -121,7 +121,6 @@ fn assemble_node(
     let loaded = load_metadata(config, environment, progress, &dirs, rng)?;
     let found = (&dirs.handles, std::mem::take(&mut dirs.partition_dirs));
     let partitions = build_partitions(config, environment, progress, found, SeededRng::new(rng.next_u64()));
-    let invalid = |error: ConfigError| StartError::Configuration(error.into());
     let (authentication, remote_log_manager) = init_auth_and_tiering(config, environment).map_err(invalid)?;
     let peers = peer_connections(config, environment, &authentication);
     let replicas = ReplicaFetcherManager::new(config, Arc::clone(&peers.replicas));
@@ -180,6 +179,10 @@ fn assemble_node(
         sql_server_url: OnceLock::new(),
     });
     Ok(UnstartedNode { broker, addresses, sockets, connection_quotas: policies.quotas, registration, is_cluster })
+}
+
+fn invalid(error: ConfigError) -> StartError {
+    StartError::Configuration(error.into())
 }
 
 /// Loads the metadata log and checks that the configuration is consistent with it.
