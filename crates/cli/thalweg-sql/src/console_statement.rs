@@ -45,9 +45,10 @@ async fn run_statement(request: ConsoleStatement) -> Result<(), Failure> {
         Some(client) => client.clone(),
         None => schema_registry::connect(cluster.clone(), "thalweg-console").await,
     };
-    let catalog = Catalog::new(now_ms).with_schema_lookup(Arc::new(BuiltInRegistry::new(cluster)));
+    let mut catalog = Catalog::new(now_ms).with_schema_lookup(Arc::new(BuiltInRegistry::new(cluster)));
     // Leave half of the memory to the rest of the process, so that a large query spills or fails with a message.
-    let session = Session::new(client, catalog, CONSOLE_QUERY_TIMEOUTS).with_memory_limit(request.memory_bytes_max / 2);
+    catalog.set_property("statement_memory_limit", &format!("{}kB", request.memory_bytes_max / 2 / 1024));
+    let session = Session::new(client, catalog, CONSOLE_QUERY_TIMEOUTS);
     match execute_statement(session, &request.statement).await {
         Err(Error::InvalidStatement(invalid)) => Err(Failure::msg(invalid.with_statement_text(&request.statement))),
         outcome => Ok(outcome?),
