@@ -1,7 +1,7 @@
 """A minimal Kafka protocol client, for administration and for observing a cluster.
 
-Unlike a client library, it sends each request to the node that the caller names, and never requests the metadata of all
-topics. It uses one flexible version of each API.
+Unlike a client library, it sends each request to the node that the caller names, and requests the metadata of all
+topics only when told to. It uses one flexible version of each API.
 """
 
 import socket
@@ -117,9 +117,10 @@ class Connection:
         response.skip_tags()
         return response
 
-    def metadata(self, topics: Iterable[str]) -> tuple[dict[int, str], dict[TopicPartition, Partition]]:
-        """Returns the address of each live broker, and the partitions of `topics`."""
-        response = self.call(3, 12, array(bytes(16) + string(topic) for topic in topics) + pack("??", False, False))
+    def metadata(self, topics: Iterable[str] | None) -> tuple[dict[int, str], dict[TopicPartition, Partition]]:
+        """Returns the address of each live broker, and the partitions of `topics`, or of all topics for None."""
+        selection = NULL if topics is None else array(bytes(16) + string(topic) for topic in topics)
+        response = self.call(3, 12, selection + pack("??", False, False))
         response.unpack("i")
         brokers, partitions = {}, {}
         for _ in response.items():
@@ -159,6 +160,22 @@ class Connection:
                 offsets[topic, index] = response.unpack("qqi")[1]
                 response.skip_tags()
             response.skip_tags()
+        return offsets
+
+    def committed_offsets(self, group: str) -> dict[TopicPartition, int]:
+        """Returns all committed offsets of a group that this node coordinates."""
+        response = self.call(9, 6, string(group) + NULL)
+        response.unpack("i")
+        offsets = {}
+        for _ in response.items():
+            topic = response.string()
+            for _ in response.items():
+                (index, offset, _), _ = response.unpack("iqi"), response.string()
+                response.check_error(f"OffsetFetch for {topic}-{index}")
+                offsets[topic, index] = offset
+                response.skip_tags()
+            response.skip_tags()
+        response.check_error(f"OffsetFetch for group {group}")
         return offsets
 
     def create_topics(self, sizes: dict[str, int], assignment: bytes | None = None) -> dict[str, bytes]:

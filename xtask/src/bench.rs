@@ -20,6 +20,9 @@ const BINARY_VARIABLE: &str = "THALWEG_CONFORMANCE_BINARY";
 /// Builds and downloads what the arguments need, then runs the gate or the timed benchmarks.
 pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    if args.first() == Some(&"sql") {
+        return process::run(root, &[&["sh", "bench/sql/run"][..], &args[1..]].concat());
+    }
     let has_option = |names: &[&str]| args.iter().any(|arg| names.iter().any(|name| arg.starts_with(*name)));
     if has_option(&["--gate"]) {
         test_suite::build(&StepRunner::new(root))?;
