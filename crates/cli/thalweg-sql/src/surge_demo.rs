@@ -76,9 +76,9 @@ async fn run_queries(bootstrap: &str, dir: &Path, client: &Client) -> Result<Eng
     print_line(surge::TOPOLOGY_SQL)?;
     let cluster = ClusterConnectionConfig { bootstrap: bootstrap.to_owned(), security: None };
     let engine = Engine::start(cluster, dir, None, &QueryOptions::default())?;
-    let session = engine.session_factory().session(client.clone());
+    let mut session = engine.session_factory().session(client.clone());
     for (_, statement) in sql_planner::split_statements(surge::TOPOLOGY_SQL) {
-        session.submit_command(statement).await?;
+        session.execute(statement).await?;
     }
     Ok(engine)
 }

@@ -129,7 +129,8 @@ async fn handle_request(rest: Rc<SqlRestServer>, mut request: Request) -> Respon
         }
         ("POST", "/close-query") => rest.close_query(&caller, &body),
         _ => {
-            let calls = "POST /statement, /ksql, /query-stream, /query, /close-query and GET /info, /healthcheck, /metrics";
+            let calls =
+                "POST /statement, /ksql, /query-stream, /query, /close-query and GET /info, /healthcheck, /metrics";
             Err(RestError::new(404, ERROR_CODE_NOT_FOUND, format!("unknown endpoint; available endpoints are {calls}")))
         }
     };

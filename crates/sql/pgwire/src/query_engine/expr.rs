@@ -8,10 +8,20 @@ use super::{CompiledExpr, EvalContext, Result, query_error, unsupported_error};
 use crate::datum::Datum;
 use crate::types::PgType;
 use sqlparser::ast::{
-    AccessExpr, BinaryOperator, CaseWhen, DataType, Expr, FunctionArguments, InTarget, Subscript, TrimWhereField,
-    UnaryOperator, Value,
+    AccessExpr, BinaryOperator, CaseWhen, DataType, Expr, FunctionArguments, Subscript, TrimWhereField, UnaryOperator,
+    Value,
 };
 use std::rc::Rc;
+
+/// Applies `NOT` to a condition if `negated` is set.
+fn negate_if(condition: CompiledExpr, negated: bool) -> CompiledExpr {
+    CompiledExpr::new(PgType::BOOL, move |env| {
+        Ok(match condition.evaluate(env)? {
+            Datum::Bool(value) => Datum::Bool(value != negated),
+            other => other,
+        })
+    })
+}
 
 /// Returns an operator's Postgres spelling.
 fn operator_symbol(operator: &BinaryOperator) -> String {
@@ -150,7 +160,11 @@ impl Compiler<'_> {
             Expr::ILike { negated, expr, pattern, escape_char, .. } => {
                 self.compile_like(expr, pattern, escape_char.as_deref(), *negated, true, scope)
             }
-            Expr::In { expr, target, negated, .. } => self.compile_in(expr, target, *negated, scope),
+            Expr::InList { expr, list, negated } => Ok(negate_if(self.compile_in_list(expr, list, scope)?, *negated)),
+            Expr::InSubquery { expr, subquery, negated } => {
+                let values = Expr::Subquery(subquery.clone());
+                Ok(negate_if(self.compile_any_all(expr, &BinaryOperator::Eq, &values, false, scope)?, *negated))
+            }
             Expr::AnyOp { left, compare_op, right, .. } => self.compile_any_all(left, compare_op, right, false, scope),
             Expr::AllOp { left, compare_op, right } => self.compile_any_all(left, compare_op, right, true, scope),
             Expr::Case { operand, conditions, else_result, .. } => {
@@ -417,36 +431,21 @@ impl Compiler<'_> {
         }))
     }
 
-    fn compile_in(&mut self, expr: &Expr, target: &InTarget, negated: bool, scope: &Scope<'_>) -> Result<CompiledExpr> {
-        let found = match target {
-            InTarget::List(list) => {
-                let tests = list
-                    .iter()
-                    .map(|item| self.compile_comparison(expr, "=", item, scope))
-                    .collect::<Result<Vec<CompiledExpr>>>()?;
-                CompiledExpr::new(PgType::BOOL, move |env| {
-                    let mut result = Datum::Bool(false);
-                    for test in &tests {
-                        match test.evaluate(env)? {
-                            Datum::Bool(true) => return Ok(Datum::Bool(true)),
-                            Datum::Null => result = Datum::Null,
-                            _ => {}
-                        }
-                    }
-                    Ok(result)
-                })
-            }
-            InTarget::Subquery(query) => {
-                self.compile_any_all(expr, &BinaryOperator::Eq, &Expr::Subquery(query.clone()), false, scope)?
-            }
-            InTarget::Unnest(array) => self.compile_any_all(expr, &BinaryOperator::Eq, array, false, scope)?,
-            InTarget::Table { name, .. } => return unsupported_error(format!("write IN (SELECT .. FROM {name})")),
-        };
+    fn compile_in_list(&mut self, expr: &Expr, list: &[Expr], scope: &Scope<'_>) -> Result<CompiledExpr> {
+        let tests = list
+            .iter()
+            .map(|item| self.compile_comparison(expr, "=", item, scope))
+            .collect::<Result<Vec<CompiledExpr>>>()?;
         Ok(CompiledExpr::new(PgType::BOOL, move |env| {
-            Ok(match found.evaluate(env)? {
-                Datum::Bool(found) => Datum::Bool(found != negated),
-                other => other,
-            })
+            let mut result = Datum::Bool(false);
+            for test in &tests {
+                match test.evaluate(env)? {
+                    Datum::Bool(true) => return Ok(Datum::Bool(true)),
+                    Datum::Null => result = Datum::Null,
+                    _ => {}
+                }
+            }
+            Ok(result)
         }))
     }
 

@@ -195,7 +195,7 @@ impl Compiler<'_> {
             JoinConstraint::None => Ok(Vec::new()),
             JoinConstraint::On(test) => Ok(vec![self.compile_expr(test, &Scope::new(both, outer))?]),
             JoinConstraint::Using(names) => names.iter().map(|name| same(&unqualified_name(name))).collect(),
-            JoinConstraint::Natural | JoinConstraint::UsingAlias(..) => unsupported_error("write JOIN .. ON .."),
+            JoinConstraint::Natural => unsupported_error("write JOIN .. ON .."),
         }
     }
 

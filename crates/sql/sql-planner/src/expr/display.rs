@@ -54,7 +54,6 @@ impl Expr {
             ExprKind::Now(_) => call("NOW"),
             ExprKind::Json(_) => call("TO_JSON_STRING"),
             ExprKind::HigherOrder(function, ..) => call(&format!("{function:?}").to_uppercase()),
-            ExprKind::InSortedList(..) => call("IN"),
         }
     }
 

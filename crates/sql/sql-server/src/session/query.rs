@@ -152,13 +152,11 @@ impl ContinuousQuery {
     async fn run(&self, rows: &mut impl RowSink) -> Result<Vec<String>, Error> {
         TransientQueryFeed::new(&self.client, &self.plan, self.starts_late).await?.run(rows, self.timeouts).await?;
         rows.flush().await?;
-        Ok(match self.plan.skipped_record_count() {
-            0 => Vec::new(),
-            count => vec![format!(
-                "skipped {count} records of {} that are not in the declared format",
-                self.plan.topics().join(", ")
-            )],
-        })
+        let skipped = self.plan.skipped();
+        if skipped == streams_dsl::SkipCounts::default() {
+            return Ok(Vec::new());
+        }
+        Ok(vec![format!("skipped records of {}: {skipped}", self.plan.topics().join(", "))])
     }
 }
 

@@ -4,7 +4,7 @@ use super::query::{ContinuousQuery, CopyOut, Query};
 use super::{Session, infer_stream};
 use crate::copy::CopyStatement;
 use crate::error::Error;
-use crate::query_runner::query_not_found;
+use crate::query_runner::{QueryState, query_not_found};
 use crate::routing::Tokens;
 use crate::settings::{Assignment, Deadline, LIMIT_SETTINGS};
 use authorizer::{Operation, Resource};
@@ -207,20 +207,29 @@ impl Session {
             }
             outcome if self.engine.is_none() => StatementResult::Local(outcome),
             StatementOutcome::Queries => self.list_queries().await,
-            StatementOutcome::ExplainQuery(id) => {
-                let found = self.queries().await.into_iter().find(|(query, _)| query.id.eq_ignore_ascii_case(&id));
-                let (query, _) = found.ok_or_else(|| query_not_found(&id))?;
-                StatementResult::Rows(Query::from_plan_text(&format!("{}\n{}", query.statement, query.state_layout()))?)
-            }
+            StatementOutcome::ExplainQuery(id) => StatementResult::Rows(self.explain_query(&id).await?),
             _ => return Err(Error::other("this statement is not supported by the server")),
         })
     }
 
     async fn list_queries(&self) -> StatementResult {
         let rows = self.queries().await.into_iter().map(|(query, state)| {
-            vec![query.id.clone(), state.ksql_name().to_owned(), query.into.clone(), query.topic.clone()]
+            let (name, skipped) = (state.ksql_name().to_owned(), self.skipped_records(&query).to_string());
+            let error = if let QueryState::Failed(error) = state { error } else { String::new() };
+            vec![query.id.clone(), name, query.into.clone(), query.topic.clone(), skipped, error]
         });
-        StatementResult::listing(&["Query", "State", "Writes", "Topic"], rows.collect())
+        StatementResult::listing(&["Query", "State", "Writes", "Topic", "Skipped", "Error"], rows.collect())
+    }
+
+    async fn explain_query(&self, id: &str) -> Result<Query, Error> {
+        let found = self.queries().await.into_iter().find(|(query, _)| query.id.eq_ignore_ascii_case(id));
+        let ((query, state), engine) = found.zip(self.engine.as_ref()).ok_or_else(|| query_not_found(id))?;
+        let error = if let QueryState::Failed(error) = &state { format!(" ({error})") } else { String::new() };
+        let status = format!("State: {}{error}\nSkipped: {}", state.ksql_name(), self.skipped_records(&query));
+        // A query that can no longer be planned is still described, with the reason in place of its plan.
+        let plan =
+            query.plan(&engine.shared.schemas()).map_or_else(|error| error.to_string(), |plan| plan.describe_plan());
+        Query::from_plan_text(&format!("{}\n{status}\n{plan}\n{}", query.statement, query.state_layout()))
     }
 
     /// Starts `COPY .. TO STDOUT`, or runs `COPY .. TO 'name'` to its end.
