@@ -71,11 +71,17 @@ impl MaskingRules {
 
     pub(crate) fn for_topic(&self, topic: &str) -> TopicMasks {
         let mut topic_masks = TopicMasks::default();
+        // The dead-letter topic of a SQL query can hold complete records of any topic.
+        let is_sql_dead_letters = !self.is_empty() && topic.starts_with("sql-") && topic.ends_with("-dead");
+        if is_sql_dead_letters {
+            topic_masks.key.push(Vec::new());
+            topic_masks.value.push(Vec::new());
+        }
         let matches_topic = |pattern: &str| match pattern.strip_suffix('*') {
             Some(prefix) => topic.starts_with(prefix),
             None => topic == pattern,
         };
-        for (_, part) in self.0.iter().filter(|(pattern, _)| matches_topic(pattern)) {
+        for (_, part) in self.0.iter().filter(|(pattern, _)| is_sql_dead_letters || matches_topic(pattern)) {
             match part {
                 MaskedRecordPart::Key(path) => topic_masks.key.push(path.clone()),
                 MaskedRecordPart::Value(path) => topic_masks.value.push(path.clone()),
@@ -155,6 +161,12 @@ mod tests {
         let mut masks = MaskingRules::default();
         rules.iter().for_each(|rule| masks.add(rule).expect(rule));
         masks
+    }
+
+    #[test]
+    fn sql_dead_letters_are_masked_if_there_is_any_rule() {
+        assert!(masks(&["customers:key"]).for_topic("sql-CSAS_A_1-dead").masks_value());
+        assert!(!masks(&[]).applies_to("sql-CSAS_A_1-dead"));
     }
 
     #[test]

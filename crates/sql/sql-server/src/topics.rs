@@ -4,7 +4,7 @@ use crate::error::Error;
 use crate::permissions::Permissions;
 use crate::registry::SchemaRegistrar;
 use authorizer::{Operation, Resource};
-use client::{Admin, Client, ClusterMetadata, ConfigResource, NewTopic};
+use client::{Admin, Client, ClusterMetadata, ConfigResource, Isolation, NewTopic};
 use sql_planner::{PersistentQuery, Source, TopicSettings};
 
 /// Prepares topics for statements.
@@ -63,6 +63,27 @@ impl TopicPreparer<'_> {
             match is_insert {
                 true => self.registrar.register_if_absent(schema).await?,
                 false => self.registrar.register(schema).await?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if the query creates a view whose topic already has records, which dropping the view would delete.
+    pub(crate) async fn check_topic_of_new_view(&self, query: &PersistentQuery) -> Result<(), Error> {
+        let name = &query.into.topic;
+        if !query.into.is_view || *name != query.into.name {
+            return Ok(());
+        }
+        self.permissions.map_or(Ok(()), |permissions| permissions.require_to_run(query))?;
+        let metadata = self.client.refresh_topics(&[name]).await?;
+        let Some(topic) = metadata.topics.get(name) else { return Ok(()) };
+        for partition in &topic.partitions {
+            let (start, end) = self.client.offset_range(name, partition.partition, Isolation::ReadUncommitted).await?;
+            if start < end {
+                return Err(Error::other(format!(
+                    "topic {name} already has records, and dropping the view would delete them; use another name, or \
+                     delete the topic first"
+                )));
             }
         }
         Ok(())

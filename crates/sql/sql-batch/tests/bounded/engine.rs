@@ -254,3 +254,14 @@ fn results_are_encoded_as_files() {
     assert_eq!(batch.num_rows(), 2);
     assert_eq!(batch.slice(1, 1).columns(), output.batches[0].columns());
 }
+
+#[test]
+fn rows_that_share_a_long_string_arrive_in_small_batches() {
+    let fixture = Fixture::new(&["CREATE STREAM notes (body STRING) WITH (KAFKA_TOPIC = 'notes', FORMAT = 'JSON')"]);
+    let value = format!(r#"{{"body": "{}"}}"#, "x".repeat(100_000));
+    fixture.reader.push("notes", 0, 0, None, Some(value.as_bytes()));
+    let output = fixture.run("SELECT body FROM notes, generate_series(1, 400) AS n").unwrap();
+    let sizes: Vec<usize> = output.batches.iter().map(thalweg_sql_batch::arrow::array::RecordBatch::num_rows).collect();
+    assert_eq!(sizes.iter().sum::<usize>(), 400);
+    assert!(sizes.iter().all(|rows| rows * 100_000 <= 16 << 20), "{sizes:?}");
+}

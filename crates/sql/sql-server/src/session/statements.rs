@@ -12,6 +12,16 @@ use sql_batch::{BoundedQuery, KafkaTopicReader, StatementContext};
 use sql_planner::{Catalog, StatementOutcome, TransientQuery};
 use std::sync::Arc;
 
+/// Maximum size of a statement in bytes, as on the Postgres port. Its tokens can need a hundred times as much memory.
+const MAX_STATEMENT_BYTES: usize = 1 << 20;
+
+fn check_statement_size(statement: &str) -> Result<(), Error> {
+    if statement.len() > MAX_STATEMENT_BYTES {
+        return Err(Error::query("54000", "the statement is larger than 1 MiB; split it into smaller statements"));
+    }
+    Ok(())
+}
+
 /// The result of [`Session::execute`].
 pub enum StatementResult {
     /// The statement has completed and returns no rows.
@@ -69,6 +79,7 @@ impl Session {
     ///
     /// Fails if the statement is rejected, the user lacks a permission, or a request to the cluster fails.
     pub async fn execute(&mut self, statement: &str) -> Result<StatementResult, Error> {
+        check_statement_size(statement)?;
         let tag = Tokens::new(&self.catalog.substitute_variables(statement)?).command_tag();
         Ok(match self.plan(statement).await? {
             PlannedStatement::Rows(query) => StatementResult::Rows(query),
@@ -80,6 +91,7 @@ impl Session {
     }
 
     pub(crate) async fn plan(&mut self, statement: &str) -> Result<PlannedStatement, Error> {
+        check_statement_size(statement)?;
         let text = self.catalog.substitute_variables(statement)?;
         let tokens = Tokens::new(&text);
         if tokens.contains(";") {

@@ -95,7 +95,12 @@ impl CommandTopic {
         let topics = TopicPreparer { client, registrar: SchemaRegistrar::Cluster(client), permissions };
         match &outcome {
             StatementOutcome::SourceDeclared(source) => topics.prepare_source_topic(source).await?,
-            StatementOutcome::StartPersistentQuery(query) => topics.prepare_result_topic(query).await?,
+            StatementOutcome::StartPersistentQuery(query) => {
+                if stored.catalog.source(&query.into.name).is_none() {
+                    topics.check_topic_of_new_view(query).await?;
+                }
+                topics.prepare_result_topic(query).await?;
+            }
             _ => {}
         }
         Ok(decision)

@@ -113,7 +113,9 @@ async fn check_plan(server: &SqlServer, request: &SqlRequest, body: &Value) -> i
         return Ok(());
     }
     let mut explain = body.clone();
-    explain["sql"] = json!(format!("EXPLAIN {}", request.statement));
+    // Directly after EXPLAIN, a parenthesis would start a list of options, and ANALYZE would run the query.
+    let verb = if statement.starts_with('(') { "EXPLAIN VERBOSE" } else { "EXPLAIN" };
+    explain["sql"] = json!(format!("{verb} {}", request.statement));
     check_topics(&strings(&start(server, &explain).await?.header["topics"]), &request.masks)
 }
 

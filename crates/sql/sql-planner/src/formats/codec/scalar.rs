@@ -97,7 +97,8 @@ pub(super) fn encode_scalar(
             return Ok(());
         }
     };
-    let mismatch = || format!("{} is not a valid {field}", crate::to_text(value, ty));
+    // The message omits the value, because users who may not read the query's topics can see its error.
+    let mismatch = || format!("the value is not a valid {field}");
     to.push_str(&converted.ok_or_else(mismatch)?.to_string());
     Ok(())
 }
