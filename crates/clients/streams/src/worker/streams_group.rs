@@ -155,12 +155,16 @@ impl TopologyDescriber<'_> {
 
     /// Describes an internal topic. The partition count is left to the coordinator, which checks it against the
     /// existing topics.
+    ///
+    /// If the topology tracks event time, a repartition topic has a fixed count instead. The coordinator would derive
+    /// it from the source topics, and would stop assigning tasks when partitions are added to one of them.
     fn describe_internal_topic(&self, topic: usize) -> wire::TopicInfo<'static> {
         let name = self.topic_name(topic);
         let internal = self.resolved_topology.internal.iter().find(|internal| *internal.name == *name);
-        let configs = internal
-            .expect("the resolved topology should list every internal topic")
-            .configs_with_overrides(&self.options.topic_configs);
+        let internal = internal.expect("the resolved topology should list every internal topic");
+        let configs = internal.configs_with_overrides(&self.options.topic_configs);
+        let is_repartition_topic = self.resolved_topology.subtopology_by_source.contains_key(&topic);
+        let is_fixed = is_repartition_topic && self.topology.tracks_event_time();
         let config = |(key, value): (String, String)| wire::KeyValue {
             key: Cow::Owned(key),
             value: Cow::Owned(value),
@@ -168,7 +172,7 @@ impl TopologyDescriber<'_> {
         };
         wire::TopicInfo {
             name,
-            partitions: 0,
+            partitions: if is_fixed { internal.partitions } else { 0 },
             replication_factor: self.options.replication_factor.unwrap_or(-1),
             topic_configs: configs.into_iter().map(config).collect(),
             ..wire::TopicInfo::default()
@@ -192,6 +196,24 @@ fn indexes_of_selected(topics: &[usize], selected: &[usize]) -> Vec<i16> {
 #[cfg(test)]
 mod tests {
     use super::{ResolvedTopology, StreamsOptions, Topology, TopologyDescriber};
+
+    #[test]
+    fn repartition_topic_keeps_its_partition_count_after_a_source_grows() {
+        let topology = Topology::build("app", |builder| {
+            builder.track_event_time(Vec::new());
+            let _counts = builder.stream::<String, String>("events").group_by(|_, value| value.clone()).count("counts");
+        });
+        let topology = topology.expect("the topology should be valid");
+        let count = |topic: &str| Some(if topic == "events" { 6 } else { 2 });
+        let layout = ResolvedTopology::new(&topology, count).expect("the topology should resolve");
+        let described =
+            TopologyDescriber { topology: &topology, resolved_topology: &layout, options: &StreamsOptions::default() }
+                .describe_topology();
+        let [_, counts] = &described.subtopologies[..] else { panic!("{described:?}") };
+        assert_eq!(counts.repartition_source_topics[0].partitions, 2);
+        // A coordinator rejects a changelog topic that has a partition count.
+        assert_eq!(counts.state_changelog_topics[0].partitions, 0);
+    }
 
     #[test]
     fn join_topology_is_described_to_coordinator_with_internal_topics() {
