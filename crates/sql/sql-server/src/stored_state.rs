@@ -136,13 +136,23 @@ impl StoredQuery {
         Ok(query)
     }
 
+    /// Plans `statement`, which replaces this query, with the state layout and partitioning of this query. `catalog` is
+    /// the catalog from before the statement.
+    pub(crate) fn plan_replacement(&self, mut catalog: Catalog, statement: &str) -> Result<PersistentQuery, Error> {
+        catalog.match_distinct_layout(&self.layout);
+        let StatementOutcome::StartPersistentQuery(query) = catalog.execute(statement)? else {
+            return Err(Error::other(format!("the statement that replaces {} is not a persistent query", self.id)));
+        };
+        Ok(query.with_partitioning(self.partitioning()))
+    }
+
     /// Returns whether dead-letter records contain the original records, or `None` if the author did not specify it.
     pub(crate) fn copies_dead_letters(&self) -> Option<bool> {
         self.settings.get(COPY_DEAD_LETTERS)?.parse().ok()
     }
 
     /// Returns the partitioning that the query was created with.
-    pub(crate) fn partitioning(&self) -> Partitioning {
+    fn partitioning(&self) -> Partitioning {
         match self.repartitions {
             None => Partitioning::Assumed,
             Some(false) => Partitioning::SinglePartition,
@@ -311,6 +321,24 @@ mod tests {
 
     const CREATE_RIDES_STREAM: &str =
         "CREATE STREAM rides (city STRING KEY, at p, n INT) WITH (KAFKA_TOPIC = 'r', FORMAT = 'JSON')";
+
+    #[test]
+    fn replacement_keeps_the_distinct_state_of_an_earlier_version() {
+        let mut catalog = Catalog::new(now_millis);
+        let source = "CREATE STREAM s (g INT, v INT) WITH (KAFKA_TOPIC = 's', FORMAT = 'JSON')";
+        catalog.execute(source).expect("the stream should be declared");
+        let statement = "CREATE OR REPLACE TABLE o AS SELECT g, COUNT(DISTINCT v) AS n FROM s GROUP BY g";
+        let mut earlier = catalog.clone();
+        earlier.match_distinct_layout("");
+        let Ok(StatementOutcome::StartPersistentQuery(old)) = earlier.execute(statement) else {
+            panic!("expected a persistent query")
+        };
+        let identity = NewQueryIdentity { id: "CTAS_O_1".to_owned(), application: String::new(), author: None };
+        let stored = StoredQuery::new(identity, statement, &old, &earlier).expect("the query should be stored");
+        let new = stored.plan_replacement(catalog, statement).expect("the replacement should be planned");
+        assert!(new.can_resume_from(&old));
+        assert_eq!(new.describe_state_layout().expect("the topology should build"), stored.layout);
+    }
 
     /// A stored query must rebuild the same plan after its source is altered and a type that it uses is dropped. The
     /// test also replays the command topic records in reverse order, because after compaction, records with different

@@ -62,7 +62,7 @@ impl CommandTopic {
                 },
             }
         };
-        let outcome = self.with_partitioning(stored, outcome).await?;
+        let outcome = self.with_partitioning(stored, (&before, &statement), outcome).await?;
         let records = catalog_diff_records(&before, &catalog);
         let mut changed = records.iter().filter_map(|(key, _)| key.strip_prefix("source/"));
         if let Some(name) = changed.find(|name| hidden.contains(*name)) {
@@ -107,19 +107,20 @@ impl CommandTopic {
     }
 
     /// Sets the partitioning if `outcome` starts a query. A query that replaces another one takes over its state, and
-    /// therefore its partitioning.
+    /// therefore its partitioning and state layout. `before` is the catalog from before `statement`.
     async fn with_partitioning(
         &self,
         stored: &StoredState,
+        (before, statement): (&Catalog, &str),
         outcome: StatementOutcome,
     ) -> Result<StatementOutcome, Error> {
         let StatementOutcome::StartPersistentQuery(query) = &outcome else { return Ok(outcome) };
         let replaced = stored.queries.values().find(|old| old.creates_output(&query.into.name));
-        let partitioning = match replaced.filter(|_| is_create_as_select(query)) {
-            Some(old) => old.partitioning(),
-            None => choose_partitioning(self.log.client(), query).await?,
+        let query = match replaced.filter(|_| is_create_as_select(query)) {
+            Some(old) => old.plan_replacement(before.clone(), statement)?,
+            None => query.with_partitioning(choose_partitioning(self.log.client(), query).await?),
         };
-        Ok(StatementOutcome::StartPersistentQuery(Arc::new(query.with_partitioning(partitioning))))
+        Ok(StatementOutcome::StartPersistentQuery(Arc::new(query)))
     }
 
     /// Computes the records that start a persistent query or replace an existing one.

@@ -147,6 +147,21 @@ fn count_distinct_keeps_the_state_layout_that_it_was_stored_with() {
 }
 
 #[test]
+fn query_cannot_resume_from_groups_that_are_stored_differently() {
+    let plan = |kind: &str, aggregate: &str, stored: Option<&str>| {
+        let mut catalog = declare_sources();
+        if let Some(stored) = stored {
+            catalog.match_distinct_layout(stored);
+        }
+        start_query(&mut catalog, &format!("CREATE {kind} o AS SELECT g, {aggregate} AS n FROM s GROUP BY g"))
+    };
+    let unindexed = plan("TABLE", "COUNT(DISTINCT v)", Some(""));
+    assert!(!plan("TABLE", "COUNT(DISTINCT v)", None).can_resume_from(&unindexed));
+    assert!(plan("TABLE", "COUNT(DISTINCT v)", Some("")).can_resume_from(&unindexed));
+    assert!(!plan("MATERIALIZED VIEW", "COUNT(*)", None).can_resume_from(&plan("TABLE", "COUNT(*)", None)));
+}
+
+#[test]
 fn explain_shows_predicates_and_columns() {
     let statement = "EXPLAIN CREATE TABLE o AS SELECT g, SUM(v) AS total FROM s WHERE v > g GROUP BY g";
     let Ok(StatementOutcome::Done(text)) = declare_sources().execute(statement) else { panic!("{statement} failed") };

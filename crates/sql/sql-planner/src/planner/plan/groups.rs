@@ -35,9 +35,13 @@ impl Plan {
     }
 
     /// Returns a fingerprint of the parts of the plan that determine what its state stores contain: the input relation,
-    /// grouping expressions, aggregates and window. Compare it only with fingerprints computed in the same process.
+    /// grouping expressions, aggregates and window, and how groups are stored. Compare it only with fingerprints
+    /// computed in the same process.
     pub(crate) fn state_fingerprint(&self) -> String {
-        let group = self.group.as_ref().map(|group| (&group.group_exprs, &group.aggregates, &group.window));
+        let group = self.group.as_ref().map(|group| {
+            let layout = (group.has_value_index, group.keeps_null_groups, group.drops_empty_groups);
+            (&group.group_exprs, &group.aggregates, &group.window, layout)
+        });
         format!("{:?} {group:?}", self.relation)
     }
 
