@@ -71,7 +71,7 @@ impl PlanTopologyBuilder<'_> {
             window,
             expired_before: 0,
         };
-        let deltas = changes.repartition().process(&[&name], move || indexer.clone());
+        let deltas = changes.named(&name).repartition().process(&[&name], move || indexer.clone());
         let groups = deltas.mark_as_partitioned().group_by_key();
         // The state has one value for each aggregate, followed by the number of rows.
         let initial = Row(calls.iter().map(|one| one.call.initial_state()).chain([Value::BigInt(0)]).collect());

@@ -35,6 +35,7 @@ impl PlanTopologyBuilder<'_> {
             Some(KeyedRow { key, row: row.clone() })
         });
         let updates = changes
+            .named(&name)
             .repartition()
             .process(&[&name], move || TopRows { layout: layout.clone(), ids: EventIds::default() });
         StreamOrTable::Rows(self.build_result_table(&updates, "top"))

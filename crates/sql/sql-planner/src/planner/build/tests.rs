@@ -161,6 +161,17 @@ fn query_cannot_resume_from_groups_that_are_stored_differently() {
     assert!(!plan("MATERIALIZED VIEW", "COUNT(*)", None).can_resume_from(&plan("TABLE", "COUNT(*)", None)));
 }
 
+/// `CREATE OR REPLACE` can add a filter. Records that are still in a renamed repartition topic would be lost.
+#[test]
+fn filter_does_not_rename_the_topics_of_an_indexed_aggregation() {
+    let topics = |filter: &str| {
+        let statement = format!("CREATE TABLE o AS SELECT g, COUNT(DISTINCT v) AS n FROM s {filter} GROUP BY g");
+        let topology = start_query(&mut declare_sources(), &statement).topology("app");
+        topology.expect("the topology should build").topics().to_vec()
+    };
+    assert_eq!(topics(""), topics("WHERE v > 0"));
+}
+
 #[test]
 fn explain_shows_predicates_and_columns() {
     let statement = "EXPLAIN CREATE TABLE o AS SELECT g, SUM(v) AS total FROM s WHERE v > g GROUP BY g";

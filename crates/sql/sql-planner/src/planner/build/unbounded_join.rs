@@ -38,7 +38,7 @@ impl PlanTopologyBuilder<'_> {
             condition: join.condition.clone(),
             rows: self.topology.key_value_store(&name),
         });
-        let changes = left.merge(&right).repartition();
+        let changes = left.merge(&right).named(&name).repartition();
         let results = changes.process(&[&name], move || JoinRows { layout: layout.clone(), ids: EventIds::default() });
         match is_table {
             true => StreamOrTable::Rows(self.build_result_table(&results, "joined")),
