@@ -91,6 +91,16 @@ mod tests {
     }
 
     #[test]
+    fn null_keys_of_unbounded_joins_and_indexed_table_aggregates_are_counted() {
+        let join = "SELECT a.g FROM s a JOIN s b ON a.n = b.n EMIT CHANGES";
+        let groups = "SELECT m, MIN(c) AS fewest FROM (SELECT g, MAX(n) AS m, COUNT(*) AS c FROM s GROUP BY g) x \
+                      GROUP BY m EMIT CHANGES";
+        for select in [join, groups] {
+            assert_eq!(run_push_query(select, &[(0, r#"{"g": "a"}"#)]).as_deref(), Ok("null_key=1"), "{select}");
+        }
+    }
+
+    #[test]
     fn failed_expressions_are_counted_but_null_arguments_are_not() {
         let select = "SELECT 10 / n AS a, CAST(g AS INT) AS b, PARSE_DATE(g, 'yyyy-MM-dd') AS c FROM s EMIT CHANGES";
         assert_eq!(run_push_query(select, &[(0, r#"{"g": "x", "n": 0}"#)]).as_deref(), Ok("failed_expression=3"));

@@ -6,7 +6,7 @@ use crate::decimal::{MAX_PRECISION, power_of_ten};
 use crate::value::{Row, Value};
 use std::sync::Arc;
 use streams_dsl::{
-    Datum, DeserializationError, KStream, KeyValueStore, Processor, ProcessorContext, Record, TaskError,
+    Datum, DeserializationError, KStream, KeyValueStore, Processor, ProcessorContext, Record, SkipReason, TaskError,
 };
 
 /// An insertion, update or deletion of one row. A stream has only insertions.
@@ -77,22 +77,36 @@ impl Datum for KeyedRow {
     }
 }
 
-/// Returns the key that a row is routed by and the columns to keep, or `None` to omit the row.
-type Router = Arc<dyn Fn(&Row) -> Option<KeyedRow> + Send + Sync>;
+/// The destination of an input row.
+pub(super) enum Route {
+    /// The row is sent on with this key and these columns.
+    To(KeyedRow),
+    /// The row is dropped and counted as skipped, because its key is `NULL`.
+    NullKey,
+    /// The row is dropped because it fails a condition.
+    Filtered,
+}
+
+type Router = Arc<dyn Fn(&Row) -> Route + Send + Sync>;
 
 impl PlanTopologyBuilder<'_> {
     /// Converts a stream or table to changes with the keys that `route` returns. An update that changes this key
-    /// becomes a deletion and an insertion. The caller must repartition the result.
+    /// becomes a deletion and an insertion. The caller must repartition the result. An event with [`Route::NullKey`]
+    /// gets a null key, which the repartitioning counts, or passes on if an outer join follows.
     pub(super) fn build_changes(
         &mut self,
         flow: StreamOrTable,
         input: u8,
-        route: impl Fn(&Row) -> Option<KeyedRow> + Send + Sync + 'static,
+        route: impl Fn(&Row) -> Route + Send + Sync + 'static,
     ) -> KStream<SerializedKey, RowChange> {
         match flow {
             StreamOrTable::Events(events) => events.flat_map(move |_, row: &Option<Row>| {
-                let KeyedRow { key, row } = route(row.as_ref()?)?;
-                Some((key, RowChange { input, id: None, old: None, new: Some(row) }))
+                let (key, new) = match route(row.as_ref()?) {
+                    Route::To(KeyedRow { key, row }) => (Some(key), Some(row)),
+                    Route::NullKey => (None, None),
+                    Route::Filtered => return None,
+                };
+                Some((key, RowChange { input, id: None, old: None, new }))
             }),
             StreamOrTable::Rows(rows) => {
                 let name = self.next_store_name("previous");
@@ -134,7 +148,14 @@ impl Processor<SerializedKey, Option<Row>> for TableChanges {
     ) -> Result<(), TaskError> {
         let id = record.key.expect("a table's row should have a key");
         let old = context.get(&self.previous, id)?;
-        let new = record.value.as_ref().and_then(|row| (self.route)(row));
+        let new = match record.value.as_ref().map(|row| (self.route)(row)) {
+            Some(Route::To(new)) => Some(new),
+            Some(Route::NullKey) => {
+                context.report_skip(SkipReason::NullKey);
+                None
+            }
+            Some(Route::Filtered) | None => None,
+        };
         if old == new {
             return Ok(());
         }

@@ -4,7 +4,7 @@
 //! them for each record, so a processor in front of the aggregation stores each value as a separate entry, under the
 //! key (window start, group key, aggregate, value). The processor then tells the aggregation only what changed.
 
-use super::changes::{ASCENDING, KeyedRow, RowChange, write_sortable, write_terminated};
+use super::changes::{ASCENDING, KeyedRow, Route, RowChange, write_sortable, write_terminated};
 use super::{
     DEFAULT_SIZE_PLUS_GRACE, PlanTopologyBuilder, ResultRows, SerializedKey, StreamOrTable, aggregate_windows,
     finalize_aggregates,
@@ -54,9 +54,9 @@ impl PlanTopologyBuilder<'_> {
                 let row = row.as_ref()?;
                 Some((key_of(row), RowChange { input: 0, id: None, old: None, new: Some(evaluate(row)) }))
             }),
-            rows @ StreamOrTable::Rows(_) => {
-                self.build_changes(rows, 0, move |row: &Row| Some(KeyedRow { key: key_of(row)?, row: evaluate(row) }))
-            }
+            rows @ StreamOrTable::Rows(_) => self.build_changes(rows, 0, move |row: &Row| {
+                key_of(row).map_or(Route::NullKey, |key| Route::To(KeyedRow { key, row: evaluate(row) }))
+            }),
         };
         let (name, calls) = (self.next_store_name("values"), Arc::new(calls));
         let millis = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);

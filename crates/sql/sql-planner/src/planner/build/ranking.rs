@@ -4,7 +4,7 @@
 //! the first rows, because no other row can move up. Of a table it holds all rows. Events that tie keep their order of
 //! arrival.
 
-use super::changes::{ASCENDING, EventIds, KeyedRow, RowChange, write_sortable};
+use super::changes::{ASCENDING, EventIds, KeyedRow, Route, RowChange, write_sortable};
 use super::{PlanTopologyBuilder, SerializedKey, StreamOrTable};
 use crate::ast::SortKey;
 use crate::formats::SerdeLayout;
@@ -32,7 +32,7 @@ impl PlanTopologyBuilder<'_> {
         let changes = self.build_changes(input, 0, move |row: &Row| {
             let mut key = vec![0];
             row.0[partition.clone()].iter().for_each(|value| write_sortable(value, ASCENDING, &mut key));
-            Some(KeyedRow { key, row: row.clone() })
+            Route::To(KeyedRow { key, row: row.clone() })
         });
         let updates = changes
             .named(&name)

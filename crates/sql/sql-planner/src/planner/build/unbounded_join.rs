@@ -4,14 +4,14 @@
 //! the key (join key, side, row ID), so a change reads only the rows that have the same join key. The number of a row's
 //! matches is appended to the stored row. It is kept up to date only on the outer side of an outer join.
 
-use super::changes::{ASCENDING, EventIds, KeyedRow, RowChange, write_sortable, write_terminated};
+use super::changes::{ASCENDING, EventIds, KeyedRow, Route, RowChange, write_sortable, write_terminated};
 use super::{PlanTopologyBuilder, SerializedKey, StreamOrTable};
 use crate::ast::JoinKind;
 use crate::expr::Expr;
 use crate::planner::relation::UnboundedJoin;
 use crate::value::{Row, Value};
 use std::sync::Arc;
-use streams_dsl::{Datum, KStream, KeyValueStore, Processor, ProcessorContext, Record, TaskError};
+use streams_dsl::{Datum, KStream, KeyValueStore, Processor, ProcessorContext, Record, SkipReason, TaskError};
 
 /// Maximum number of rows that are read from the store at a time.
 const SCAN_BATCH_ROWS: usize = 256;
@@ -57,7 +57,7 @@ impl PlanTopologyBuilder<'_> {
         let flow = self.build_relation(&join.sides[side]);
         self.build_changes(flow, input, move |row: &Row| {
             if !filters.iter().all(|test| test.is_true(&row.0)) {
-                return None;
+                return Route::Filtered;
             }
             let mut key = vec![MATCHABLE];
             for value in by.iter().map(|one| one.eval_or_null(&row.0)) {
@@ -66,7 +66,7 @@ impl PlanTopologyBuilder<'_> {
                 }
                 write_sortable(&value, ASCENDING, &mut key);
             }
-            (is_outer || key[0] == MATCHABLE).then(|| KeyedRow { key, row: row.clone() })
+            if is_outer || key[0] == MATCHABLE { Route::To(KeyedRow { key, row: row.clone() }) } else { Route::NullKey }
         })
     }
 }
@@ -189,7 +189,11 @@ impl Processor<SerializedKey, RowChange> for JoinRows {
         record: Record<'_, SerializedKey, RowChange>,
     ) -> Result<(), TaskError> {
         let (layout, change) = (&*self.layout, record.value);
-        let (join_key, side) = (record.key.expect("a row change should have a key"), usize::from(change.input));
+        let Some(join_key) = record.key else {
+            context.report_skip(SkipReason::NullKey);
+            return Ok(());
+        };
+        let side = usize::from(change.input);
         let id = self.ids.id_of(context, &layout.rows, change)?;
         let (mut old_matches, mut new_matches) = (0, 0);
         if join_key[0] == MATCHABLE {
