@@ -8,7 +8,7 @@ use crate::encoding::encode_base64;
 use crate::value::{Row, Value};
 use serde_json::Value as Json;
 use std::cell::Cell;
-use streams_dsl::{Datum, SkipCounters, SkipReason};
+use streams_dsl::{SkipCounters, SkipReason};
 
 thread_local! {
     /// The number of expressions that have failed on this thread.
@@ -27,11 +27,9 @@ pub(crate) fn report_failed_expression() {
     FAILED_EXPRESSIONS.set(FAILED_EXPRESSIONS.get() + 1);
 }
 
-/// Converts a row from a query's repartition topic to a JSON array. Returns `None` if the bytes are not such a row.
-#[must_use]
-pub fn internal_row_to_json(bytes: &[u8]) -> Option<Vec<u8>> {
-    let row = Row::decode(bytes).ok()?;
-    Some(Json::Array(row.0.iter().map(value_to_json).collect()).to_string().into_bytes())
+/// Encodes a row as a JSON array.
+pub(crate) fn row_to_json(row: &Row) -> Vec<u8> {
+    Json::Array(row.0.iter().map(value_to_json).collect()).to_string().into_bytes()
 }
 
 fn value_to_json(value: &Value) -> Json {
@@ -54,7 +52,6 @@ fn value_to_json(value: &Value) -> Json {
 
 #[cfg(test)]
 mod tests {
-    use super::{Datum, Row, Value, internal_row_to_json};
     use crate::{Catalog, Headers, LocalQueryRunner, SourceRecord, StatementOutcome};
 
     /// Runs a push query over records with these timestamps and values. Returns its skip counts as text.
@@ -113,12 +110,5 @@ mod tests {
         let select = format!("SELECT {} FROM s EMIT CHANGES", columns.join(", "));
         let record = format!(r#"{{"g": "{}"}}"#, "a".repeat(1 << 20));
         assert!(run_push_query(&select, &[(0, &record)]).is_err_and(|error| error.contains("larger than 64 MiB")));
-    }
-
-    #[test]
-    fn internal_row_is_converted_to_json() {
-        let mut bytes = Vec::new();
-        Row(vec![Value::Int(1), Value::Null, Value::text("a")]).encode(&mut bytes);
-        assert_eq!(internal_row_to_json(&bytes).as_deref(), Some(&br#"[1,null,"a"]"#[..]));
     }
 }

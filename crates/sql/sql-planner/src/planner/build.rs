@@ -31,6 +31,7 @@ mod tests;
 mod unbounded_join;
 mod unions;
 
+pub use changes::internal_row_to_json;
 pub use partitioning::Partitioning;
 
 /// A serialized key.

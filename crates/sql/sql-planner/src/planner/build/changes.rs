@@ -36,6 +36,13 @@ impl Datum for RowChange {
     }
 }
 
+/// Converts a row from a query's repartition topic to a JSON array. Returns `None` if the bytes are not such a row.
+#[must_use]
+pub fn internal_row_to_json(bytes: &[u8]) -> Option<Vec<u8>> {
+    let row = Row::decode(bytes).ok().or_else(|| RowChange::decode(bytes).ok()?.new)?;
+    Some(crate::skipped::row_to_json(&row))
+}
+
 fn truncated() -> DeserializationError {
     DeserializationError("the encoded row change is truncated".to_owned())
 }
@@ -297,6 +304,18 @@ mod tests {
                 assert_eq!(sortable(a, descending).cmp(&sortable(b, descending)), b.cmp(a), "{a:?} and {b:?}");
             }
         }
+    }
+
+    #[test]
+    fn internal_rows_and_row_changes_are_shown_as_json() {
+        let row = Row(vec![Value::Int(1), Value::Null, Value::text("a")]);
+        let (mut plain, mut change) = (Vec::new(), Vec::new());
+        row.encode(&mut plain);
+        RowChange { input: 0, id: None, old: None, new: Some(row) }.encode(&mut change);
+        for bytes in [plain, change] {
+            assert_eq!(super::internal_row_to_json(&bytes).as_deref(), Some(&br#"[1,null,"a"]"#[..]));
+        }
+        assert_eq!(super::internal_row_to_json(b"text"), None);
     }
 
     #[test]
