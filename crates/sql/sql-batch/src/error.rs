@@ -1,6 +1,8 @@
 //! The error of a bounded query.
 
+use crate::columns::original_name;
 use datafusion::arrow::error::ArrowError;
+use datafusion::common::SchemaError;
 use datafusion::error::DataFusionError;
 use std::fmt;
 
@@ -27,6 +29,14 @@ impl BatchError {
         BatchError::new("0A000", format!("{feature} is not supported in a bounded query"))
     }
 
+    pub(crate) fn timed_out() -> BatchError {
+        BatchError::new("57014", "canceling statement due to statement timeout")
+    }
+
+    pub(crate) fn ambiguous_column(name: &str) -> BatchError {
+        BatchError::new("42702", format!("column reference \"{name}\" is ambiguous; give the columns distinct aliases"))
+    }
+
     pub(crate) fn too_complex(subject: &str, limit: usize) -> BatchError {
         BatchError::new("54001", format!("the statement is too complex: it has more than {limit} {subject}"))
     }
@@ -42,7 +52,34 @@ impl std::error::Error for BatchError {}
 
 impl From<DataFusionError> for BatchError {
     fn from(error: DataFusionError) -> BatchError {
-        BatchError::new(crate::postgres::sqlstate(&error), error.find_root().message())
+        if let DataFusionError::External(cause) = error.find_root()
+            && let Some(cause) = cause.downcast_ref::<BatchError>()
+        {
+            return cause.clone();
+        }
+        if let DataFusionError::SchemaError(cause, _) = error.find_root()
+            && let SchemaError::FieldNotFound { field, valid_fields } = &**cause
+            && valid_fields.iter().any(|known| {
+                known.name != field.name
+                    && original_name(&known.name) == field.name
+                    && (field.relation.is_none() || field.relation == known.relation)
+            })
+        {
+            return BatchError::ambiguous_column(&field.name);
+        }
+        let message = error.find_root().message();
+        // The optimizer leaves a subquery that it cannot convert in the plan, and the physical planner rejects it.
+        if matches!(error.find_root(), DataFusionError::NotImplemented(_)) && message.contains("<subquery>") {
+            let message = "this correlated subquery is not supported. Rewrite it with a join or a window function.";
+            return BatchError::new("0A000", message);
+        }
+        BatchError::new(crate::postgres::sqlstate(&error), message)
+    }
+}
+
+impl From<BatchError> for DataFusionError {
+    fn from(error: BatchError) -> DataFusionError {
+        DataFusionError::External(Box::new(error))
     }
 }
 

@@ -11,6 +11,7 @@
 //! of a PostgreSQL server.
 
 mod aggregates;
+mod arrays;
 mod casts;
 mod datetime;
 mod error;
@@ -23,6 +24,7 @@ mod patterns;
 mod plans;
 mod rewrite;
 mod strings;
+mod subqueries;
 mod types;
 
 pub(crate) use error::sqlstate;
@@ -41,7 +43,8 @@ pub(crate) fn configure(mut builder: SessionStateBuilder) -> SessionStateBuilder
 
     let scalar_functions = builder.scalar_functions().get_or_insert_default();
     scalar_functions.retain(|function| functions::is_allowed(function.name()));
-    scalar_functions.extend(functions::IMPLEMENTED.split(' ').chain([expressions::RESOLVE]).map(kernel::declare));
+    let internal = [expressions::RESOLVE, arrays::ANY, arrays::ALL];
+    scalar_functions.extend(functions::IMPLEMENTED.split(' ').chain(internal).map(kernel::declare));
 
     builder.expr_planners().get_or_insert_default().insert(0, Arc::new(expressions::PostgresExpressions));
     builder.relation_planners().get_or_insert_default().push(Arc::new(plans::SetOperationTypes));

@@ -5,6 +5,7 @@ use datafusion::common::{DataFusionError, Result, SchemaError};
 use std::fmt;
 
 pub(super) const STRING_TOO_LONG: &str = "54000";
+pub(super) const CARDINALITY_VIOLATION: &str = "21000";
 pub(super) const OUT_OF_RANGE: &str = "22003";
 pub(super) const INVALID_DATETIME: &str = "22007";
 pub(super) const DATETIME_OVERFLOW: &str = "22008";
@@ -23,7 +24,7 @@ const CODES_BY_TEXT: [(&str, &str); 9] = [
     ("table function", UNDEFINED_FUNCTION),
     ("must appear in the GROUP BY", "42803"),
     ("' not found", "42P01"),
-    ("more than one row", "21000"),
+    ("more than one row", CARDINALITY_VIOLATION),
     ("negative count not allowed", "22011"),
     ("Divide by zero", DIVISION_BY_ZERO),
     ("overflow", OUT_OF_RANGE),

@@ -7,7 +7,7 @@ use super::error::unsupported;
 use super::kernel::Typed;
 use super::operators::{self, compare, exactly};
 use super::types::{Kind, TEXT, comparable, unify};
-use super::{aggregates, functions, numbers, strings};
+use super::{aggregates, arrays, functions, numbers, strings, subqueries};
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::expr::InList;
@@ -29,6 +29,9 @@ impl ExprPlanner for PostgresExpressions {
         if raw.func.name() == RESOLVE {
             let [expr]: [Expr; 1] = exactly(raw.args)?;
             resolve(expr.unalias(), schema).map(PlannerResult::Planned)
+        } else if matches!(raw.func.name(), arrays::ANY | arrays::ALL) && raw.args.len() == 3 {
+            let args = raw.args.into_iter().map(|arg| Typed::of(arg, schema)).collect::<Result<_>>()?;
+            arrays::compare_elements(raw.func.name() == arrays::ALL, args, schema).map(PlannerResult::Planned)
         } else if functions::is_planned(raw.func.name()) {
             functions::plan(&raw.func, raw.args, schema).map(PlannerResult::Planned)
         } else {
@@ -41,7 +44,7 @@ fn resolve(expr: Expr, schema: &DFSchema) -> Result<Expr> {
     let typed = |expr: Expr| Typed::of(expr, schema);
     Ok(match expr {
         Expr::Literal(value, _) => number(value)?,
-        Expr::Cast(cast) => typed(*cast.expr)?.cast(cast.field.data_type())?.expr,
+        Expr::Cast(cast) => arrays::cast(typed(*cast.expr)?, cast.field.data_type(), schema)?.expr,
         Expr::Negative(value) => match typed(*value)? {
             value if value.kind() == Kind::Unknown => numbers::negate(value.cast(&DataType::Int32)?).expr,
             value => numbers::negate(value).expr,
@@ -60,14 +63,8 @@ fn resolve(expr: Expr, schema: &DFSchema) -> Result<Expr> {
             let value = values.remove(0);
             Expr::InList(InList::new(Box::new(value), values, list.negated))
         }
-        Expr::InSubquery(mut search) => {
-            if let Some(field) = search.subquery.subquery.schema().fields().first() {
-                let item = typed(Expr::Literal(ScalarValue::try_from(field.data_type())?, None))?;
-                let [value, _] = exactly(unify(vec![typed(search.expr.as_ref().clone())?, item])?)?;
-                *search.expr = value.expr;
-            }
-            Expr::InSubquery(search)
-        }
+        Expr::InSubquery(search) => subqueries::plan_in(search, schema)?,
+        Expr::ScalarSubquery(subquery) => subqueries::plan_scalar(subquery, schema)?,
         Expr::Case(case) => resolve_case(case, schema)?,
         Expr::Like(like) => resolve_like(like, schema)?,
         Expr::AggregateFunction(ref call) => {

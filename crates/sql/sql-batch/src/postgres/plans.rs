@@ -10,7 +10,7 @@ use datafusion::common::{Column, NullEquality, Result};
 use datafusion::functions_window::row_number::row_number_udwf;
 use datafusion::logical_expr::expr::WindowFunction;
 use datafusion::logical_expr::planner::{PlannedRelation, RelationPlanner, RelationPlannerContext, RelationPlanning};
-use datafusion::logical_expr::{Expr, ExprSchemable, Join, JoinType, LogicalPlan, LogicalPlanBuilder};
+use datafusion::logical_expr::{Distinct, Expr, ExprSchemable, Join, JoinType, LogicalPlan, LogicalPlanBuilder};
 use datafusion::optimizer::AnalyzerRule;
 use datafusion::sql::sqlparser::ast::TableFactor;
 use std::sync::Arc;
@@ -124,7 +124,8 @@ fn is_set_operation(join: &Join) -> bool {
 
 /// Returns whether this set operation can have duplicates on the left. A window there means that it is corrected.
 fn ignores_duplicates(join: &Join) -> bool {
-    is_set_operation(join) && !matches!(join.left.as_ref(), LogicalPlan::Distinct(_) | LogicalPlan::Window(_))
+    is_set_operation(join)
+        && !matches!(join.left.as_ref(), LogicalPlan::Distinct(Distinct::All(_)) | LogicalPlan::Window(_))
 }
 
 /// Numbers the occurrences of each row on both sides, and adds that number to the join key.

@@ -1,6 +1,7 @@
 //! Rewrites the syntax tree of a query before DataFusion plans it.
 
 use super::aggregates::CONVERTED;
+use super::arrays::{ALL, ANY};
 use super::error::unsupported;
 use super::expressions::RESOLVE;
 use super::plans::SET_OPERATION;
@@ -50,7 +51,7 @@ impl VisitorMut for Rewriter {
             keys.iter_mut().for_each(|key| unmark_number(&mut key.expr));
         }
         if let Some(LimitClause::LimitOffset { limit, offset, .. }) = &mut query.limit_clause {
-            limit.iter_mut().chain(offset.as_mut().map(|offset| &mut offset.value)).for_each(unmark_number);
+            limit.iter_mut().chain(offset.as_mut().map(|offset| &mut offset.value)).for_each(resolve_row_count);
         }
         // DataFusion recognizes a recursive query by its UNION, and takes the types from its first operand.
         let Some(with) = query.with.as_mut().filter(|with| !with.recursive) else { return Flow::Continue(()) };
@@ -121,6 +122,10 @@ fn number(value: impl ToString) -> Expr {
     Expr::value(Value::Number(value.to_string(), false))
 }
 
+fn text(value: &str) -> Expr {
+    Expr::value(Value::SingleQuotedString(value.to_owned()))
+}
+
 fn is_number(expr: &Expr) -> bool {
     matches!(expr, Expr::Value(value) if matches!(value.value, Value::Number(..)))
 }
@@ -148,15 +153,31 @@ fn mark(expr: Expr) -> Expr {
     call(RESOLVE, vec![expr])
 }
 
-/// Removes the mark from a number in a place where DataFusion expects a bare one, such as `ORDER BY 1`.
-fn unmark_number(expr: &mut Expr) {
+/// Removes the mark from `expr` if `is_bare` accepts the marked expression.
+fn unmark(expr: &mut Expr, is_bare: fn(&Expr) -> bool) {
     if let Expr::Function(function) = expr
         && function_name(function) == RESOLVE
         && let FunctionArguments::List(list) = &mut function.args
         && let [FunctionArg::Unnamed(FunctionArgExpr::Expr(inner))] = list.args.as_mut_slice()
-        && (is_number(inner) || matches!(&*inner, Expr::UnaryOp { expr, .. } if is_number(expr)))
+        && is_bare(inner)
     {
         *expr = take(inner);
+    }
+}
+
+/// Removes the mark from a number in a place where DataFusion expects a bare one, such as `ORDER BY 1`.
+fn unmark_number(expr: &mut Expr) {
+    unmark(expr, |inner| is_number(inner) || matches!(inner, Expr::UnaryOp { expr, .. } if is_number(expr)));
+}
+
+/// Prepares the value of `LIMIT` or `OFFSET`. Drivers that send parameters without a type put it in quotes.
+fn resolve_row_count(expr: &mut Expr) {
+    unmark_number(expr);
+    if let Expr::Value(literal) = expr
+        && let Value::SingleQuotedString(text) = &literal.value
+        && let Ok(count) = text.trim().parse::<i64>()
+    {
+        *expr = number(count);
     }
 }
 
@@ -183,7 +204,6 @@ fn widen_arguments(args: &mut [FunctionArg]) {
 
 /// Rewrites an expression whose operands are already rewritten.
 fn rewrite_expr(expr: Expr) -> Result<Expr> {
-    let text = |text: &str| Expr::value(Value::SingleQuotedString(text.to_owned()));
     Ok(match expr {
         Expr::Cast { kind: CastKind::Cast | CastKind::DoubleColon, expr, data_type, format: None } => {
             cast(*expr, data_type)
@@ -199,6 +219,8 @@ fn rewrite_expr(expr: Expr) -> Result<Expr> {
         }
         Expr::UnaryOp { op: UnaryOperator::Minus, mut expr } => {
             unmark_number(&mut expr);
+            // DataFusion would negate only the first field of a bare interval literal.
+            let expr = if matches!(*expr, Expr::Interval(_)) { Box::new(Expr::Nested(expr)) } else { expr };
             mark(Expr::UnaryOp { op: UnaryOperator::Minus, expr })
         }
         Expr::BinaryOp { left, op: BinaryOperator::PGExp, right } => call("power", vec![*left, *right]),
@@ -218,8 +240,10 @@ fn rewrite_expr(expr: Expr) -> Result<Expr> {
         Expr::Collate { expr, collation } if collation.to_string().eq_ignore_ascii_case("\"C\"") => *expr,
         Expr::Subquery(mut query) => {
             mark_set_operation(&mut query)?;
-            Expr::Subquery(query)
+            mark(Expr::Subquery(query))
         }
+        Expr::AnyOp { left, compare_op, right, .. } => quantify(ANY, left, compare_op, right),
+        Expr::AllOp { left, compare_op, right } => quantify(ALL, left, compare_op, right),
         Expr::InSubquery { expr, mut subquery, negated } => {
             mark_set_operation(&mut subquery)?;
             mark(Expr::InSubquery { expr, subquery, negated })
@@ -235,6 +259,16 @@ fn rewrite_expr(expr: Expr) -> Result<Expr> {
         expr if is_number(&expr) => mark(expr),
         other => other,
     })
+}
+
+/// Rewrites a comparison with `ANY` or `ALL` to a call of `function`, unless it has a subquery instead of an array.
+fn quantify(function: &str, left: Box<Expr>, compare_op: BinaryOperator, mut right: Box<Expr>) -> Expr {
+    unmark(&mut right, |inner| matches!(inner, Expr::Subquery(_)));
+    match *right {
+        Expr::Subquery(_) if function == ALL => Expr::AllOp { left, compare_op, right },
+        Expr::Subquery(_) => Expr::AnyOp { left, compare_op, right, is_some: false },
+        array => call(function, vec![text(&compare_op.to_string()), *left, array]),
+    }
 }
 
 fn rewrite_call(mut function: Function) -> Expr {

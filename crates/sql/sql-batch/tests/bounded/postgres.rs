@@ -137,6 +137,62 @@ fn set_operations_count_duplicates_and_unify_types() {
 }
 
 #[test]
+fn except_all_counts_the_duplicates_that_distinct_on_leaves() {
+    assert_eq!(fixture().rows("(SELECT DISTINCT ON (id) k FROM t) EXCEPT ALL SELECT 'a' ORDER BY 1"), ["a", "NULL"]);
+}
+
+#[test]
+fn minus_negates_every_field_of_an_interval() {
+    let sql = "SELECT (-INTERVAL '1 day 2 hours')::text, (-INTERVAL '-3 hours')::text";
+    assert_eq!(fixture().rows(sql), ["-1 days -02:00:00|03:00:00"]);
+}
+
+#[test]
+fn any_and_all_are_null_if_they_depend_on_a_null_element() {
+    let fixture = fixture();
+    let column = |test: &str| {
+        let sql = format!("SELECT {test} FROM t, (SELECT ARRAY[2, NULL] AS a, ARRAY[2] AS b) v ORDER BY id");
+        fixture.rows(&sql).join(" ")
+    };
+    for array in ["ARRAY[2, NULL]", "'{2,NULL}'", "'{2,null}'::bigint[]", "a"] {
+        assert_eq!(column(&format!("id = ANY({array})")), "NULL true NULL", "{array}");
+        assert_eq!(column(&format!("id > ANY({array})")), "NULL NULL true", "{array}");
+        assert_eq!(column(&format!("id <> ALL({array})")), "NULL false NULL", "{array}");
+        assert_eq!(column(&format!("id >= ALL({array})")), "false NULL NULL", "{array}");
+    }
+    assert_eq!(column("id < ALL(b)"), "true false false");
+    assert_eq!(column("n = ANY('{}')"), "false false false");
+    assert_eq!(column("n = ALL('{}')"), "true true true");
+    assert_eq!(column("id = ANY(NULL)"), "NULL NULL NULL");
+}
+
+#[test]
+fn array_literals_use_postgres_syntax() {
+    let fixture = fixture();
+    let sql = r#"SELECT array_to_string('{ a b , "c,\"" ,NULL,"NULL",""}'::text[], '/', '*'), ARRAY[1.5]::int[]"#;
+    assert_eq!(fixture.rows(sql), [r#"a b/c,"/*/NULL/|[2]"#]);
+    for text in ["a", "{a,}", "{,a}", r#"{"a}"#, r#"{"a"b}"#, "{a}}"] {
+        assert_eq!(fixture.error(&format!("SELECT '{text}'::text[]")).sqlstate, "22P02", "{text}");
+    }
+}
+
+#[test]
+fn correlated_scalar_subquery_returns_at_most_one_row() {
+    let fixture = fixture();
+    let sql = "SELECT (SELECT s.p FROM t s WHERE s.id = t.id + 1) FROM t ORDER BY id";
+    assert_eq!(fixture.rows(sql), ["1.25", "NULL", "NULL"]);
+    assert_eq!(fixture.error("SELECT (SELECT s.p FROM t s WHERE s.k = t.k) FROM t").sqlstate, "21000");
+    assert_eq!(fixture.rows("SELECT (SELECT s.p FROM t s WHERE s.k = t.k) FROM t WHERE id = 3"), ["NULL"]);
+    let error = fixture.error("SELECT (SELECT s.p FROM t s WHERE s.k = t.k ORDER BY s.id LIMIT 1) FROM t");
+    assert!(error.message.starts_with("this correlated subquery is not supported"), "{error}");
+}
+
+#[test]
+fn row_is_searched_in_a_subquery() {
+    assert_eq!(fixture().rows("SELECT id FROM t WHERE (id, k) IN (SELECT id + 1.0, k FROM t)"), ["2"]);
+}
+
+#[test]
 fn clauses_are_not_ignored() {
     let fixture = fixture();
     assert_eq!(fixture.rows("SELECT id FROM t ORDER BY id OFFSET 1 ROWS FETCH FIRST 1 ROWS ONLY"), ["2"]);

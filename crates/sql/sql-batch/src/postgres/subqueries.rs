@@ -1,0 +1,56 @@
+//! Plans subqueries in expressions.
+
+use super::error::{CARDINALITY_VIOLATION, sql_error};
+use super::kernel::{Typed, call, map_rows};
+use super::operators::exactly;
+use super::types::unify;
+use datafusion::arrow::array::{AsArray, UInt64Array};
+use datafusion::arrow::compute::take;
+use datafusion::common::tree_node::TreeNode;
+use datafusion::common::{DFSchema, Result, ScalarValue};
+use datafusion::functions_aggregate::expr_fn::array_agg;
+use datafusion::logical_expr::expr::InSubquery;
+use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, Subquery};
+use std::sync::Arc;
+
+/// Converts the value or the row on the left of `IN (SELECT ..)` to the types that it is compared as.
+pub(super) fn plan_in(mut search: InSubquery, schema: &DFSchema) -> Result<Expr> {
+    let fields = search.subquery.subquery.schema().fields();
+    let values = match &mut *search.expr {
+        Expr::ScalarFunction(row) if row.name() == "struct" && fields.len() > 1 => row.args.as_mut_slice(),
+        value => std::slice::from_mut(value),
+    };
+    for (value, field) in values.iter_mut().zip(fields) {
+        let item = Typed::of(Expr::Literal(ScalarValue::try_from(field.data_type())?, None), schema)?;
+        let [converted, _] = exactly(unify(vec![Typed::of(value.clone(), schema)?, item])?)?;
+        *value = converted.expr;
+    }
+    Ok(Expr::InSubquery(search))
+}
+
+/// Plans a scalar subquery. DataFusion converts a correlated one to a join only if it is aggregated, so the rows of any
+/// other are collected in an array, which must not have more than one element.
+pub(super) fn plan_scalar(mut subquery: Subquery, schema: &DFSchema) -> Result<Expr> {
+    let plan = Arc::clone(&subquery.subquery);
+    if subquery.outer_ref_columns.is_empty()
+        || plan.max_rows().is_some_and(|rows| rows <= 1)
+        || plan.exists(|node| Ok(matches!(node, LogicalPlan::Aggregate(_))))?
+    {
+        return Ok(Expr::ScalarSubquery(subquery));
+    }
+    let [column] = exactly(plan.schema().columns())?;
+    let ty = plan.schema().field(0).data_type().clone();
+    let collected = LogicalPlanBuilder::from(plan).aggregate(Vec::<Expr>::new(), [array_agg(Expr::Column(column))])?;
+    subquery.subquery = Arc::new(collected.build()?);
+    let value = call("single_row", vec![Typed::of(Expr::ScalarSubquery(subquery), schema)?], ty, |args| {
+        let arrays = args[0].as_list::<i32>();
+        let positions = map_rows::<UInt64Array, u64>(args, |row| match arrays.value_length(row) {
+            1 => Ok(arrays.offsets()[row] as u64),
+            _ => {
+                Err(sql_error(CARDINALITY_VIOLATION, "more than one row returned by a subquery used as an expression"))
+            }
+        })?;
+        Ok(take(arrays.values(), &positions, None)?)
+    });
+    Ok(value.expr)
+}
