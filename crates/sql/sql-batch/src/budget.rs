@@ -1,10 +1,17 @@
 //! The limits of a statement on memory, disk space and uninterrupted CPU time.
 
 mod checkpoint;
+mod interrupt;
+mod joins;
 mod memory;
+mod planning;
 mod spill;
+mod windows;
 
 pub(crate) use checkpoint::{add_checkpoints, is_checkpoint_line};
+pub(crate) use interrupt::{Interrupt, InterruptOnDrop};
+pub(crate) use planning::limit_planning;
+pub(crate) use windows::limit_windows;
 
 use datafusion::error::Result;
 use datafusion::execution::disk_manager::{DiskManager, DiskManagerMode};

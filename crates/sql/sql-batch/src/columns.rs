@@ -20,6 +20,14 @@ use std::sync::Arc;
 /// Columns that every stream and table has, but that `*` omits.
 pub(crate) const PSEUDOCOLUMNS: [&str; 3] = ["rowtime", "rowpartition", "rowoffset"];
 
+/// Separates the name of a column from the number that makes it unique. It starts with a zero-width space.
+pub(crate) const DUPLICATE_SEPARATOR: &str = "\u{200b}:";
+
+/// Returns the name that a column had before it was made unique with [`DUPLICATE_SEPARATOR`].
+pub(crate) fn original_name(name: &str) -> &str {
+    name.split_once(DUPLICATE_SEPARATOR).map_or(name, |(original, _)| original)
+}
+
 const MAX_DECIMAL_PRECISION: u32 = 38;
 const MICROS_PER_DAY: i128 = 86_400_000_000;
 

@@ -1,6 +1,6 @@
 //! The entry point for bounded queries, and the state that they share.
 
-use crate::budget::{Budgets, MIN_PARTITION_BYTES};
+use crate::budget::{self, Budgets, Interrupt, InterruptOnDrop, MIN_PARTITION_BYTES};
 use crate::error::{BatchError, Result};
 use crate::query::{BoundedQuery, PlannedQuery};
 use crate::resolve::{self, DATABASE, Names, SCHEMA};
@@ -79,14 +79,15 @@ impl BatchEngine {
         let threads = self.threads.get_or_init(|| Threads::start(self.options.threads).map(Arc::new)).clone()?;
         let deadline = context.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         let (planner, options, text) = (Arc::clone(&self.planner), self.options.clone(), text.to_owned());
-        let handle = threads.handle.clone();
+        let (handle, interrupt) = (threads.handle.clone(), Interrupt::new(deadline));
+        let statement = InterruptOnDrop(interrupt.clone());
         // Planning never yields, so it must not occupy a thread that executes queries.
         let planning = threads.handle.spawn_blocking(move || {
             let planner = planner.get_or_init(|| Planner::new(&options)).as_ref().map_err(BatchError::clone)?;
-            planner.plan(&text, &context, &handle)
+            planner.plan(&text, &context, &interrupt, &handle)
         });
         let waiting = threads.handle.spawn(until(deadline, async move { planning.await? }));
-        Ok(BoundedQuery::new(waiting.await??, threads, deadline))
+        Ok(BoundedQuery::new(waiting.await??, threads, statement))
     }
 }
 
@@ -108,7 +109,13 @@ impl Planner {
         Ok(Planner { template, budgets, threads: options.threads.max(1) })
     }
 
-    fn plan(&self, text: &str, context: &StatementContext, handle: &Handle) -> Result<PlannedQuery> {
+    fn plan(
+        &self,
+        text: &str,
+        context: &StatementContext,
+        interrupt: &Interrupt,
+        handle: &Handle,
+    ) -> Result<PlannedQuery> {
         let warnings = Arc::new(ScanWarnings::default());
         let open_table = |source: Arc<Source>| -> Arc<dyn TableProvider> {
             Arc::new(TopicTable::new(source, Arc::clone(&context.reader), Arc::clone(&warnings)))
@@ -119,13 +126,13 @@ impl Planner {
         postgres::rewrite_statement(&mut statement)?;
         syntax::rename_duplicate_columns(&mut statement)?;
         let memory_limit_bytes = self.budgets.statement_limit(context.memory_limit_bytes);
-        let state = self.statement_state(&names, memory_limit_bytes)?;
+        let state = self.statement_state(&names, interrupt, memory_limit_bytes)?;
         let plan = handle.block_on(state.statement_to_plan(Statement::Statement(Box::new(statement))))?;
         PlannedQuery::new(state, plan, &names, warnings, memory_limit_bytes)
     }
 
     /// Returns a session that has only the tables of one statement, its own memory limit, and its own `now()`.
-    fn statement_state(&self, names: &Names, memory_limit_bytes: usize) -> Result<SessionState> {
+    fn statement_state(&self, names: &Names, interrupt: &Interrupt, memory_limit_bytes: usize) -> Result<SessionState> {
         let schema = MemorySchemaProvider::new();
         for (name, table) in &names.tables {
             schema.register_table(name.clone(), Arc::clone(&table.provider))?;
@@ -146,7 +153,7 @@ impl Planner {
             .with_batch_size((partition_bytes >> 14).clamp(128, 8192))
             .with_sort_spill_reservation_bytes((partition_bytes / 16).min(10 << 20))
             .with_sort_in_place_threshold_bytes((partition_bytes / 32).min(1 << 20));
-        let mut state = SessionStateBuilder::new_from_existing(self.template.clone())
+        let mut state = budget::limit_planning(&self.template, interrupt)
             .with_config(config)
             .with_catalog_list(Arc::new(catalogs))
             .with_runtime_env(self.budgets.runtime_env(memory_limit_bytes)?)

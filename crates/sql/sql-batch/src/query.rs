@@ -1,6 +1,6 @@
 //! A planned query and its execution.
 
-use crate::budget;
+use crate::budget::{self, InterruptOnDrop};
 use crate::error::{BatchError, Result};
 use crate::resolve::Names;
 use crate::scan::ScanWarnings;
@@ -17,7 +17,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
-use tokio::time::Instant;
 
 /// The highest parameter number, as in PostgreSQL's protocol.
 const MAX_PARAMETERS: usize = 65_535;
@@ -80,18 +79,21 @@ impl PlannedQuery {
         Ok(PlannedQuery { state, plan, columns, topics, parameter_types, warnings, memory_limit_bytes })
     }
 
-    async fn run(self, batches: mpsc::Sender<RecordBatch>) -> Result<()> {
+    /// Runs the query. When it ends, `statement` stops the partitions whose rows a `LIMIT` has made unnecessary.
+    async fn run(self, batches: mpsc::Sender<RecordBatch>, statement: InterruptOnDrop) -> Result<()> {
         if !self.parameter_types.is_empty() {
             return Err(BatchError::new("42P02", "the statement has parameters, but no values were supplied"));
         }
         let fields = self.columns.iter().map(|column| Field::new(&column.name, column.data_type.clone(), true));
         let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
-        let plan = self.state.query_planner().create_physical_plan(&self.plan, &self.state).await?;
-        let plan = budget::add_checkpoints(plan, self.memory_limit_bytes)?;
+        let is_explain = is_explain(&self.plan);
+        let plan = budget::limit_windows(self.plan, &statement.0, self.memory_limit_bytes)?;
+        let plan = self.state.query_planner().create_physical_plan(&plan, &self.state).await?;
+        let plan = budget::add_checkpoints(plan, &statement.0, self.memory_limit_bytes)?;
         let mut stream = execute_stream(plan, self.state.task_ctx())?;
         while let Some(batch) = stream.next().await {
             for part in split_batch(batch?) {
-                let part = if is_explain(&self.plan) { plan_lines(&part, &schema)? } else { conform(&part, &schema)? };
+                let part = if is_explain { plan_lines(&part, &schema)? } else { conform(&part, &schema)? };
                 if part.num_rows() > 0 && batches.send(part).await.is_err() {
                     return Ok(());
                 }
@@ -175,18 +177,17 @@ fn plan_lines(batch: &RecordBatch, schema: &SchemaRef) -> Result<RecordBatch> {
 /// A query that has been planned and has not read anything yet.
 pub struct BoundedQuery {
     /// `None` once the query has moved to the engine's threads.
-    planned: Option<Box<PlannedQuery>>,
+    planned: Option<(Box<PlannedQuery>, InterruptOnDrop)>,
     threads: Arc<Threads>,
-    deadline: Option<Instant>,
 }
 
 impl BoundedQuery {
-    pub(crate) fn new(planned: PlannedQuery, threads: Arc<Threads>, deadline: Option<Instant>) -> BoundedQuery {
-        BoundedQuery { planned: Some(Box::new(planned)), threads, deadline }
+    pub(crate) fn new(planned: PlannedQuery, threads: Arc<Threads>, statement: InterruptOnDrop) -> BoundedQuery {
+        BoundedQuery { planned: Some((Box::new(planned), statement)), threads }
     }
 
     fn planned(&self) -> &PlannedQuery {
-        self.planned.as_ref().expect("the plan should be present until the query is consumed")
+        &self.planned.as_ref().expect("the plan should be present until the query is consumed").0
     }
 
     /// Returns the columns of the result. Their names need not be unique.
@@ -211,11 +212,12 @@ impl BoundedQuery {
     /// Starts the query on the engine's threads.
     #[must_use]
     pub fn execute(mut self) -> RunningQuery {
-        let planned = self.planned.take().expect("the plan should be present until the query is consumed");
+        let (planned, statement) = self.planned.take().expect("the plan should be present until the query is consumed");
         let warnings = Arc::clone(&planned.warnings);
         let (sender, batches) = mpsc::channel(READ_AHEAD_BATCHES);
-        let task = self.threads.handle.spawn(until(self.deadline, planned.run(sender)));
-        RunningQuery { batches, task: Some(task), warnings, _threads: Arc::clone(&self.threads) }
+        let run = planned.run(sender, InterruptOnDrop(statement.0.clone()));
+        let task = self.threads.handle.spawn(until(statement.0.deadline, run));
+        RunningQuery { batches, task: Some(task), warnings, _statement: statement, _threads: Arc::clone(&self.threads) }
     }
 }
 
@@ -240,6 +242,7 @@ pub struct RunningQuery {
     /// `None` once the outcome has been returned.
     task: Option<JoinHandle<Result<()>>>,
     warnings: Arc<ScanWarnings>,
+    _statement: InterruptOnDrop,
     _threads: Arc<Threads>,
 }
 

@@ -9,7 +9,7 @@ mod scope;
 mod template;
 mod windows;
 
-use crate::columns::{PSEUDOCOLUMNS, batch_name};
+use crate::columns::{PSEUDOCOLUMNS, batch_name, original_name};
 use crate::error::{BatchError, Result};
 use crate::syntax::{self, MAX_RELATIONS, flow, item_name, quoted, simple_name};
 use datafusion::catalog::TableProvider;
@@ -59,7 +59,7 @@ pub(crate) struct Names {
 impl Names {
     /// Returns PostgreSQL's and the catalog's spelling of a result column.
     pub(crate) fn spell(&self, column: &str) -> (String, String) {
-        let name = syntax::original_name(column);
+        let name = original_name(column);
         self.spellings.get(name).cloned().unwrap_or_else(|| {
             let stored = if name.contains(char::is_uppercase) { name.to_owned() } else { name.to_uppercase() };
             (name.to_owned(), stored)
@@ -173,9 +173,7 @@ impl Resolver<'_> {
         select.projection = scope.expand_wildcards(std::mem::take(&mut select.projection))?;
         if let Some(OrderBy { kind: OrderByKind::Expressions(keys), .. }) = order_by {
             for key in keys {
-                let is_output = matches!(&key.expr, Expr::Identifier(name)
-                    if select.projection.iter().any(|item| item_name(item) == Some(name.value.as_str())));
-                if !is_output {
+                if !names_result_column(&key.expr, &select.projection)? {
                     calls::rewrite(&mut key.expr, &scope, self.user)?;
                 }
             }
@@ -318,6 +316,27 @@ impl Resolver<'_> {
 
 fn last_part(name: &ObjectName) -> Result<&Ident> {
     name.0.last().and_then(|part| part.as_ident()).ok_or_else(|| BatchError::unsupported("a computed table name"))
+}
+
+/// Returns whether a key of `ORDER BY` is the name of a result column. Fails if it names different expressions.
+fn names_result_column(key: &Expr, items: &[SelectItem]) -> Result<bool> {
+    let Expr::Identifier(name) = key else { return Ok(false) };
+    let mut named =
+        items.iter().filter(|item| item_name(item) == Some(name.value.as_str())).filter_map(|item| match item {
+            SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Some(expr),
+            _ => None,
+        });
+    let Some(first) = named.next() else { return Ok(false) };
+    let is_same = |other: &Expr| match (first, other) {
+        (Expr::Identifier(bare), column) | (column, Expr::Identifier(bare)) => {
+            syntax::column_name(column) == Some(bare.value.as_str())
+        }
+        (Expr::CompoundIdentifier(a), Expr::CompoundIdentifier(b)) => {
+            a.iter().rev().zip(b.iter().rev()).all(|(a, b)| a.value == b.value)
+        }
+        _ => first == other,
+    };
+    if named.all(is_same) { Ok(true) } else { Err(BatchError::ambiguous_column(&name.value)) }
 }
 
 /// Returns the column names of a resolved query, or `None` unless all are known and distinct.

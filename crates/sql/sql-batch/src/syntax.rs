@@ -9,11 +9,11 @@ mod tokens;
 pub(crate) use check::{MAX_RELATIONS, check_call_modifiers};
 pub(crate) use tokens::MARKER_QUOTE;
 
-use crate::columns::batch_name;
+use crate::columns::{DUPLICATE_SEPARATOR, batch_name, original_name};
 use crate::error::{BatchError, Result};
 use datafusion::sql::sqlparser::ast::{
-    AccessExpr, DescribeAlias, Expr, Function, Ident, ObjectName, Select, SelectItem, Statement, Subscript, Value,
-    VisitMut, VisitorMut,
+    AccessExpr, DescribeAlias, Expr, Function, Ident, ObjectName, Query, Select, SelectItem, SetExpr, Statement,
+    Subscript, TableAlias, TableAliasColumnDef, TableFactor, TableWithJoins, Value, VisitMut, VisitorMut,
 };
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
@@ -25,9 +25,6 @@ const MAX_NESTING: usize = 200;
 
 /// The quote style of an identifier that was quoted and had no lowercase letter, and that is now in lowercase.
 const FOLDED_QUOTE: char = '`';
-
-/// Separates the name of a column from the number that makes it unique. It starts with a zero-width space.
-const DUPLICATE_SEPARATOR: &str = "\u{200b}:";
 
 /// Parses one query, or `EXPLAIN` of one query.
 pub(crate) fn parse(text: &str) -> Result<Statement> {
@@ -167,6 +164,20 @@ pub(crate) fn rename_duplicate_columns(statement: &mut Statement) -> Result<()> 
     impl VisitorMut for Duplicates {
         type Break = BatchError;
 
+        fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<BatchError> {
+            for cte in query.with.iter_mut().flat_map(|with| &mut with.cte_tables) {
+                hide_ambiguous_columns(&cte.query, &mut cte.alias);
+            }
+            ControlFlow::Continue(())
+        }
+
+        fn post_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<BatchError> {
+            if let TableFactor::Derived { subquery, alias: Some(alias), .. } = factor {
+                hide_ambiguous_columns(subquery, alias);
+            }
+            ControlFlow::Continue(())
+        }
+
         fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<BatchError> {
             let mut names = HashSet::new();
             for (index, item) in select.projection.iter_mut().enumerate() {
@@ -184,9 +195,34 @@ pub(crate) fn rename_duplicate_columns(statement: &mut Statement) -> Result<()> 
     visit(statement, &mut Duplicates)
 }
 
-/// Returns the name that a column had before [`rename_duplicate_columns`].
-pub(crate) fn original_name(name: &str) -> &str {
-    name.split_once(DUPLICATE_SEPARATOR).map_or(name, |(original, _)| original)
+/// Returns the column names of a subquery, or `None` if they are not all known.
+fn subquery_columns(body: &SetExpr) -> Option<Vec<&str>> {
+    match body {
+        SetExpr::Query(query) => subquery_columns(&query.body),
+        SetExpr::SetOperation { left, .. } => subquery_columns(left),
+        SetExpr::Select(select) => match (select.projection.as_slice(), select.from.as_slice()) {
+            // `postgres` has wrapped a set operation. `resolve` has replaced every other unqualified `*`.
+            ([SelectItem::Wildcard(_)], [TableWithJoins { relation: TableFactor::Derived { subquery, .. }, .. }]) => {
+                subquery_columns(&subquery.body)
+            }
+            (items, _) => items.iter().map(item_name).collect(),
+        },
+        _ => None,
+    }
+}
+
+/// Renames the first of several columns with the same name too, so that the query around `query` cannot refer to it.
+fn hide_ambiguous_columns(query: &Query, alias: &mut TableAlias) {
+    let Some(names) = subquery_columns(&query.body).filter(|_| alias.columns.is_empty()) else { return };
+    let ambiguous: HashSet<&str> =
+        names.iter().filter(|name| name.contains(DUPLICATE_SEPARATOR)).map(|name| original_name(name)).collect();
+    if ambiguous.is_empty() {
+        return;
+    }
+    for name in names {
+        let suffix = if ambiguous.contains(name) { DUPLICATE_SEPARATOR } else { "" };
+        alias.columns.push(TableAliasColumnDef { name: quoted(&format!("{name}{suffix}")), data_type: None });
+    }
 }
 
 /// Takes an expression and leaves `NULL` in its place.

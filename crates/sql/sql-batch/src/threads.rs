@@ -9,8 +9,8 @@ use tokio::time::Instant;
 /// unoptimized build. Only the pages that a statement touches use memory.
 const STACK_BYTES: usize = 128 << 20;
 
-/// Maximum number of threads that plan statements or read spill files.
-const MAX_BLOCKING_THREADS: usize = 32;
+/// Maximum number of threads that plan statements, read spill files, or run operators that do not yield.
+const MAX_BLOCKING_THREADS: usize = 256;
 
 /// The engine's runtime. The engine and its queries keep it running.
 pub(crate) struct Threads {
@@ -45,7 +45,7 @@ impl Drop for Threads {
 pub(crate) async fn until<T>(deadline: Option<Instant>, work: impl Future<Output = Result<T>>) -> Result<T> {
     let Some(deadline) = deadline else { return work.await };
     let outcome = tokio::time::timeout_at(deadline, work).await;
-    outcome.unwrap_or_else(|_| Err(BatchError::new("57014", "canceling statement due to statement timeout")))
+    outcome.unwrap_or_else(|_| Err(BatchError::timed_out()))
 }
 
 impl From<JoinError> for BatchError {

@@ -3,13 +3,23 @@
 //! DataFusion yields only at the leaves of a plan, and only after many batches. A cross join can produce any number of
 //! batches without polling a leaf, so it would ignore timeouts and cancellation, and keep its thread from other
 //! statements. A checkpoint above every operator limits that delay to the work for one batch.
+//!
+//! For a window operator or a join with a filter, even the work for one batch has no bound. These operators hand the
+//! thread's other tasks to another thread while they run, and check an [`Interrupt`].
 
+use super::Interrupt;
+use super::joins::interruptible_join;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
+use datafusion::common::utils::memory::RecordBatchMemoryCounter;
 use datafusion::error::{DataFusionError, Result};
+use datafusion::execution::memory_pool::MemoryConsumer;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
-use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PhysicalExpr, PlanProperties};
-use futures_util::StreamExt;
+use datafusion::physical_plan::windows::{BoundedWindowAggExec, WindowAggExec};
+use datafusion::physical_plan::{
+    DisplayAs, DisplayFormatType, ExecutionPlan, PhysicalExpr, PlanProperties, replace_children_if_necessary,
+};
+use futures_util::stream::{self, StreamExt};
 use std::fmt;
 use std::sync::Arc;
 
@@ -22,12 +32,22 @@ const ALWAYS_ACCEPTED_BATCH_BYTES: usize = 256 << 20;
 /// Adds a checkpoint above every operator of a finished plan.
 pub(crate) fn add_checkpoints(
     plan: Arc<dyn ExecutionPlan>,
+    interrupt: &Interrupt,
     memory_limit_bytes: usize,
 ) -> Result<Arc<dyn ExecutionPlan>> {
     let max_batch_bytes = memory_limit_bytes.saturating_mul(2).max(ALWAYS_ACCEPTED_BATCH_BYTES);
-    let transformed = plan.transform_up(|input| {
-        let checkpoint: Arc<dyn ExecutionPlan> = Arc::new(CheckpointExec { input, max_batch_bytes });
-        Ok(Transformed::yes(checkpoint))
+    let transformed = plan.transform_up(|mut input| {
+        let checkpoint =
+            |input, role| -> Arc<dyn ExecutionPlan> { Arc::new(CheckpointExec { input, role, max_batch_bytes }) };
+        if input.is::<WindowAggExec>() {
+            let buffered = checkpoint(Arc::clone(input.children()[0]), Role::ReserveOutput);
+            input = replace_children_if_necessary(input, vec![buffered])?;
+        }
+        let is_window = input.is::<WindowAggExec>() || input.is::<BoundedWindowAggExec>();
+        Ok(Transformed::yes(match interruptible_join(&input, interrupt)? {
+            Some(join) => checkpoint(join, Role::RunBlocking),
+            None => checkpoint(input, if is_window { Role::RunBlocking } else { Role::Yield }),
+        }))
     })?;
     Ok(transformed.data)
 }
@@ -37,9 +57,20 @@ pub(crate) fn is_checkpoint_line(line: &str) -> bool {
     line.trim_start().starts_with(NAME)
 }
 
+#[derive(Clone, Copy, Debug)]
+enum Role {
+    /// Only yields, as every checkpoint does.
+    Yield,
+    /// Polls an input that can compute for a long time.
+    RunBlocking,
+    /// Reserves memory for a parent that buffers all batches without reserving any.
+    ReserveOutput,
+}
+
 #[derive(Debug)]
 struct CheckpointExec {
     input: Arc<dyn ExecutionPlan>,
+    role: Role,
     /// The memory pool does not count batches in flight, so this limit stops values that keep growing.
     max_batch_bytes: usize,
 }
@@ -75,12 +106,27 @@ impl ExecutionPlan for CheckpointExec {
     }
 
     fn with_new_children(self: Arc<Self>, mut children: Vec<Arc<dyn ExecutionPlan>>) -> Result<Arc<dyn ExecutionPlan>> {
-        Ok(Arc::new(CheckpointExec { input: children.swap_remove(0), max_batch_bytes: self.max_batch_bytes }))
+        Ok(Arc::new(CheckpointExec { input: children.swap_remove(0), ..*self }))
     }
 
     fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
-        let (input, limit) = (self.input.execute(partition, context)?, self.max_batch_bytes);
+        let (mut input, limit) = (self.input.execute(partition, Arc::clone(&context))?, self.max_batch_bytes);
         let schema = input.schema();
+        let input = match self.role {
+            Role::Yield => input.boxed(),
+            Role::RunBlocking => {
+                stream::poll_fn(move |task| tokio::task::block_in_place(|| input.poll_next_unpin(task))).boxed()
+            }
+            Role::ReserveOutput => {
+                let reservation = MemoryConsumer::new("a window function").register(context.memory_pool());
+                let mut counter = RecordBatchMemoryCounter::new();
+                let reserved = input.map(move |batch| {
+                    let batch = batch?;
+                    reservation.try_grow(counter.count_batch(&batch)).map(|()| batch)
+                });
+                reserved.boxed()
+            }
+        };
         let batches = input.then(move |batch| async move {
             tokio::task::yield_now().await;
             match batch {

@@ -16,6 +16,11 @@ const MAX_DEPTH: usize = 1000;
 /// Maximum number of tables, subqueries and set operations in a statement.
 pub(crate) const MAX_RELATIONS: usize = 1000;
 
+/// Maximum number of elements in `CUBE`, as in PostgreSQL, and in `ROLLUP`. DataFusion lists all their grouping sets
+/// before it checks their number.
+const MAX_CUBE_ELEMENTS: usize = 12;
+const MAX_ROLLUP_ELEMENTS: usize = 64;
+
 pub(super) fn check_query(query: &Query) -> Result<()> {
     query.visit(&mut Checker { depth: 0, relations: 0 }).break_value().map_or(Ok(()), Err)
 }
@@ -125,8 +130,18 @@ impl Visitor for Checker {
         if self.depth + fields > MAX_DEPTH {
             return ControlFlow::Break(BatchError::too_complex("levels of operators", MAX_DEPTH));
         }
-        let Expr::Function(function) = expr else { return ControlFlow::Continue(()) };
-        flow(reject(&[(!matches!(function.parameters, FunctionArguments::None), "a second argument list")]))
+        flow(match expr {
+            Expr::Cube(elements) if elements.len() > MAX_CUBE_ELEMENTS => {
+                Err(BatchError::too_complex("elements in CUBE", MAX_CUBE_ELEMENTS))
+            }
+            Expr::Rollup(elements) if elements.len() > MAX_ROLLUP_ELEMENTS => {
+                Err(BatchError::too_complex("elements in ROLLUP", MAX_ROLLUP_ELEMENTS))
+            }
+            Expr::Function(function) => {
+                reject(&[(!matches!(function.parameters, FunctionArguments::None), "a second argument list")])
+            }
+            _ => Ok(()),
+        })
     }
 
     fn post_visit_expr(&mut self, _: &Expr) -> ControlFlow<BatchError> {

@@ -62,6 +62,7 @@ fn every_spelling_of_a_name_resolves() {
     assert_eq!(spellings, ["id ID", "id ID", "id ID", "id ID", "Mixed Mixed", "UP UP", "low low"]);
     assert_eq!(shop.rows("SELECT count(*), count(*), current_user FROM public.orders WHERE id>=-1"), ["4|4|alice"]);
     assert_eq!(shop.rows("TABLE payments ORDER BY 1 LIMIT 1"), ["10|1"]);
+    assert_eq!(shop.rows("TABLE payments ORDER BY 1 LIMIT '1' OFFSET '0'"), ["10|1"]);
     assert_eq!(shop.error("SELECT * FROM rides").missing_table.as_deref(), Some("RIDES"));
     assert_eq!(shop.error(r#"SELECT * FROM "app-logs""#).missing_table.as_deref(), Some("app-logs"));
     assert_eq!(shop.error("SELECT * FROM other.orders").missing_table, None);
@@ -119,6 +120,8 @@ fn oversized_statements_are_rejected() {
     for sql in [
         format!("SELECT 1{}", " + 1".repeat(1001)),
         format!("SELECT 1{}", " UNION SELECT 1".repeat(1001)),
+        format!("SELECT {}id{} FROM orders", "coalesce(".repeat(18), ", id)".repeat(18)),
+        format!("SELECT 1 FROM orders GROUP BY CUBE (id{})", ", id".repeat(12)),
         format!("WITH t0 AS (TABLE payments){} TABLE t12", doubling.collect::<String>()),
     ] {
         assert_eq!(shop.error(&sql).sqlstate, "54001");
@@ -224,15 +227,58 @@ fn timeout_stops_queries_that_do_not_end() {
 fn a_long_query_shares_its_thread_and_stops_when_dropped() {
     let directory = TempDir::new("cancel");
     let shop = Fixture { engine: engine(1, 1 << 30, &directory, 0), ..shop() };
-    let running = block_on(shop.engine.plan(ENDLESS_JOIN, shop.context())).unwrap().execute();
-    assert_eq!(shop.rows("SELECT count(*) FROM payments"), ["3"]);
-    assert!(Arc::strong_count(&shop.reader) > 1);
-    drop(running);
-    let is_released = (0..1000).any(|_| {
-        shop.rows("SELECT 1");
-        Arc::strong_count(&shop.reader) == 1
-    });
-    assert!(is_released, "the query still holds its reader");
+    // These joins compare many rows without finding a match.
+    let join = |condition: &str| {
+        format!(
+            "WITH unused AS (TABLE orders) \
+             SELECT a FROM generate_series(1, 1000000) AS a JOIN generate_series(1, 2000000) AS b ON {condition}"
+        )
+    };
+    for sql in [ENDLESS_JOIN.to_owned(), join("a + b < 0"), join("a % 1 = b % 1 AND a + b < 0")] {
+        let running = block_on(shop.engine.plan(&sql, shop.context())).unwrap().execute();
+        // The queries take turns, so the join has read one side by the time this query has read more rows.
+        assert_eq!(shop.rows("SELECT count(*) FROM generate_series(1, 3000000) AS n WHERE n > 1"), ["2999999"]);
+        assert!(Arc::strong_count(&shop.reader) > 1);
+        drop(running);
+        let is_released = (0..1000).any(|_| {
+            shop.rows("SELECT 1");
+            Arc::strong_count(&shop.reader) == 1
+        });
+        assert!(is_released, "{sql} still holds its reader");
+    }
+}
+
+#[test]
+fn window_functions_count_against_the_memory_limit() {
+    let fixture = Fixture::new(&[]);
+    let run = |function: &str, rows: usize| {
+        let sql = format!("SELECT count(w) FROM (SELECT {function} AS w FROM generate_series(1, {rows}) AS n) AS q");
+        let context = StatementContext { memory_limit_bytes: 1 << 20, ..fixture.context() };
+        fixture.run_with(&sql, context).map(|output| output.rows().concat()).map_err(|error| error.sqlstate)
+    };
+    for (function, too_many_rows) in [("max(n) OVER ()", 200_000), ("array_agg(n) OVER (ORDER BY n)", 1000)] {
+        assert_eq!(run(function, 100).as_deref(), Ok("100"), "{function}");
+        assert_eq!(run(function, too_many_rows), Err("53200"), "{function}");
+    }
+    assert_eq!(run("array_agg(n) OVER (ORDER BY n ROWS 2 PRECEDING)", 2000).as_deref(), Ok("2000"));
+}
+
+#[test]
+fn reference_to_a_duplicated_column_is_ambiguous() {
+    let shop = shop();
+    let both = "SELECT * FROM payments JOIN orders ON amount = 10 * orders.id";
+    for sql in [
+        format!("SELECT id FROM ({both}) AS q"),
+        format!("WITH q AS ({both}) SELECT 1 FROM q WHERE q.id = 1"),
+        format!("SELECT id FROM (SELECT * FROM ({both}) AS q) AS r"),
+        format!("{both} ORDER BY id"),
+        "SELECT a FROM (SELECT 1 AS a, 2 AS a UNION SELECT 3, 4) AS q".to_owned(),
+    ] {
+        assert_eq!(shop.error(&sql).sqlstate, "42702", "{sql}");
+    }
+    assert_eq!(names(&shop, &format!("SELECT * FROM ({both}) AS q"))[..3], ["amount", "id", "id"]);
+    assert_eq!(shop.rows(&format!("SELECT sum(amount) FROM ({both}) AS q")), ["30"]);
+    assert_eq!(shop.rows("SELECT *, id FROM payments ORDER BY id DESC LIMIT 1"), ["50|5|5"]);
 }
 
 #[test]

@@ -1,0 +1,92 @@
+//! Lets planning be interrupted, and limits the size of the expressions that it creates.
+//!
+//! Some rewrites copy an operand, so the size of a plan is not proportional to the length of its statement.
+
+use super::Interrupt;
+use crate::error::BatchError;
+use datafusion::common::DFSchema;
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
+use datafusion::error::Result;
+use datafusion::execution::{SessionState, SessionStateBuilder};
+use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr, RawScalarExpr};
+use datafusion::logical_expr::{Expr, LogicalPlan};
+use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
+use std::sync::Arc;
+
+/// Maximum number of nodes in the expressions of one operator. Even the longest `IN` list has fewer.
+const MAX_EXPRESSION_NODES: usize = 300_000;
+
+/// Returns a builder for a copy of `template` that checks `interrupt` and the size limit at each step of planning.
+pub(crate) fn limit_planning(template: &SessionState, interrupt: &Interrupt) -> SessionStateBuilder {
+    let limit =
+        |rule: &Rule| -> Rule { Arc::new(LimitedRule { rule: Arc::clone(rule), interrupt: interrupt.clone() }) };
+    let mut builder = SessionStateBuilder::new_from_existing(template.clone());
+    *builder.optimizer() = Some(Optimizer::with_rules(template.optimizers().iter().map(limit).collect()));
+    builder.expr_planners().get_or_insert_default().insert(0, Arc::new(ExpressionLimits(interrupt.clone())));
+    builder
+}
+
+/// Adds the number of nodes that `expr` has after simplification, times `copies`, to `total`.
+fn count_nodes(expr: &Expr, copies: usize, total: &mut usize) -> Result<TreeNodeRecursion> {
+    *total += copies;
+    if *total > MAX_EXPRESSION_NODES {
+        return Err(
+            BatchError::too_complex("operators after its expressions are expanded", MAX_EXPRESSION_NODES).into()
+        );
+    }
+    // `BETWEEN` becomes two comparisons. `coalesce` becomes a `CASE` that tests and returns all arguments but the last.
+    let mut repeated_operands = match expr {
+        Expr::Between(_) => 1,
+        Expr::ScalarFunction(call) if matches!(call.name(), "coalesce" | "nvl") => call.args.len().saturating_sub(1),
+        _ => 0,
+    };
+    expr.apply_children(|operand| {
+        let copies = if repeated_operands > 0 { 2 * copies } else { copies };
+        repeated_operands = repeated_operands.saturating_sub(1);
+        count_nodes(operand, copies, total)
+    })
+}
+
+#[derive(Debug)]
+struct ExpressionLimits(Interrupt);
+
+impl ExprPlanner for ExpressionLimits {
+    fn plan_binary_op(&self, raw: RawBinaryExpr, _: &DFSchema) -> Result<PlannerResult<RawBinaryExpr>> {
+        self.0.check()?;
+        Ok(PlannerResult::Original(raw))
+    }
+
+    fn plan_scalar(&self, raw: RawScalarExpr, _: &DFSchema) -> Result<PlannerResult<RawScalarExpr>> {
+        self.0.check()?;
+        let mut total = 0;
+        for argument in &raw.args {
+            count_nodes(argument, 1, &mut total)?;
+        }
+        Ok(PlannerResult::Original(raw))
+    }
+}
+
+type Rule = Arc<dyn OptimizerRule + Send + Sync>;
+
+#[derive(Debug)]
+struct LimitedRule {
+    rule: Rule,
+    interrupt: Interrupt,
+}
+
+impl OptimizerRule for LimitedRule {
+    fn name(&self) -> &str {
+        self.rule.name()
+    }
+
+    fn apply_order(&self) -> Option<ApplyOrder> {
+        self.rule.apply_order()
+    }
+
+    fn rewrite(&self, plan: LogicalPlan, config: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
+        self.interrupt.check()?;
+        let mut total = 0;
+        plan.apply_expressions(|expr| count_nodes(expr, 1, &mut total))?;
+        self.rule.rewrite(plan, config)
+    }
+}
