@@ -54,9 +54,19 @@ pub(super) fn plan(raw: RawBinaryExpr, schema: &DFSchema) -> Result<PlannerResul
         Operator::RegexMatch | Operator::RegexIMatch | Operator::RegexNotMatch | Operator::RegexNotIMatch => {
             binary_expr(left.coerce(&TEXT)?.expr, operator, strings::regex(right)?.expr)
         }
+        Operator::Eq | Operator::NotEq if is_composite_value(&left) && is_composite_value(&right) => {
+            binary_expr(left.expr, operator, right.expr)
+        }
         _ => compare(left, operator, right)?,
     };
     Ok(PlannerResult::Planned(planned))
+}
+
+/// Returns whether `value` is a struct but not a row constructor such as `(a, b)`. PostgreSQL, like Arrow, treats the
+/// `NULL` fields of such values as equal.
+fn is_composite_value(value: &Typed) -> bool {
+    matches!(value.ty, DataType::Struct(_))
+        && !matches!(&value.expr, Expr::ScalarFunction(call) if call.name() == "struct")
 }
 
 pub(super) fn compare(left: Typed, operator: Operator, right: Typed) -> Result<Expr> {

@@ -7,8 +7,8 @@ use super::expressions::RESOLVE;
 use super::plans::SET_OPERATION;
 use datafusion::common::{DataFusionError, Result};
 use datafusion::sql::sqlparser::ast::{
-    AccessExpr, BinaryOperator, CastKind, CeilFloorKind, CharacterLength, DataType, DateTimeField, Distinct,
-    ExactNumberInfo, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList, FunctionArguments,
+    AccessExpr, ArrayElemTypeDef, BinaryOperator, CastKind, CeilFloorKind, CharacterLength, DataType, DateTimeField,
+    Distinct, ExactNumberInfo, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList, FunctionArguments,
     GroupByExpr, Ident, LimitClause, NamedWindowExpr, ObjectName, OrderBy, OrderByKind, Query, Select, SelectItem,
     SetExpr, Statement, TableFactor, TimezoneInfo, TrimWhereField, UnaryOperator, Value, VisitMut, VisitorMut,
     WindowFrameBound, WindowSpec, WindowType, visit_expressions, visit_expressions_mut,
@@ -426,6 +426,7 @@ fn own_name(expr: &Expr) -> Option<String> {
 /// Returns the name of a type in PostgreSQL's catalog.
 fn internal_type_name(data_type: &DataType) -> String {
     let name = match data_type {
+        DataType::Array(ArrayElemTypeDef::SquareBracket(element, _)) => return internal_type_name(element),
         DataType::Boolean => "bool",
         DataType::SmallInt(_) => "int2",
         DataType::Int(_) | DataType::Integer(_) => "int4",

@@ -258,6 +258,10 @@ impl TypePlanner for PostgresTypes {
             SqlType::Interval { fields: None, precision: None } => INTERVAL,
             SqlType::Float(ExactNumberInfo::Precision(..=24)) => DataType::Float32,
             SqlType::Float(_) => DataType::Float64,
+            // Only the elements of an array reach this arm, because other casts to `numeric` are rewritten.
+            SqlType::Numeric(ExactNumberInfo::None) | SqlType::Decimal(ExactNumberInfo::None) => {
+                decimal_type(MAX_DIGITS, INEXACT_SCALE)
+            }
             SqlType::Timestamp(..) => return unsupported(&format!("the type {sql_type}"), "Use date_trunc."),
             SqlType::Char(_) | SqlType::Character(_) | SqlType::JSON | SqlType::Uuid => {
                 return unsupported(&format!("the type {sql_type}"), "Use text.");

@@ -171,6 +171,8 @@ fn array_literals_use_postgres_syntax() {
     let fixture = fixture();
     let sql = r#"SELECT array_to_string('{ a b , "c,\"" ,NULL,"NULL",""}'::text[], '/', '*'), ARRAY[1.5]::int[]"#;
     assert_eq!(fixture.rows(sql), [r#"a b/c,"/*/NULL/|[2]"#]);
+    assert_eq!(fixture.rows("SELECT 1e-12 = ANY('{1e-12}'::numeric[])"), ["true"]);
+    assert_eq!(fixture.run("SELECT '{1}'::int[]").expect("the query should run").columns[0].name, "int4");
     for text in ["a", "{a,}", "{,a}", r#"{"a}"#, r#"{"a"b}"#, "{a}}"] {
         assert_eq!(fixture.error(&format!("SELECT '{text}'::text[]")).sqlstate, "22P02", "{text}");
     }
