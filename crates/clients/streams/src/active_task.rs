@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use streams_dsl::{
-    DeserializationError, GlobalStores, Headers, InputRecord, PartitionGroup, SkipCounts, SkipReason, Task, TaskError,
-    Topology,
+    DeserializationError, GlobalStores, Headers, InputRecord, PartitionGroup, SkipCounts, SkipReason, Skipped, Task,
+    TaskError, Topology,
 };
 use types::{Offset, Timestamp};
 
@@ -74,6 +74,14 @@ fn queued_size_bytes(record: &RecordView<'_>) -> usize {
     let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
     let headers: usize = record.headers().map(|(name, value)| HEADER_BYTES + name.len() + length(value)).sum();
     size_of::<QueuedRecord>() + length(record.key) + length(record.value) + headers
+}
+
+/// Adds the skips of one record to `counts`. Returns the reason and kind of the record's dead letter, if it needs one.
+fn count_skips(counts: &mut SkipCounts, skipped: Skipped, keeps_late_records: bool) -> Option<(String, FailureKind)> {
+    counts.merge(&skipped.counts.once_each());
+    let is_late = keeps_late_records && skipped.counts.get(SkipReason::Late) > 0;
+    let late = || ("the record is late: the grace period of its window has ended".to_owned(), FailureKind::Late);
+    skipped.decode_error.map(|error| (error, FailureKind::Decoding)).or_else(|| is_late.then(late))
 }
 
 /// Copies a record's headers. Most records have none.
@@ -269,11 +277,33 @@ impl ActiveTask {
             self.skipped.add(SkipReason::Unreadable, u64::from(*kind == FailureKind::Decoding));
             return failure;
         }
-        let skipped = skipped?;
-        self.skipped.merge(&skipped.counts.once_each());
-        let is_late = self.keeps_late_records && skipped.counts.get(SkipReason::Late) > 0;
-        let late = || ("the record is late: the grace period of its window has ended".to_owned(), FailureKind::Late);
-        skipped.decode_error.map(|error| (error, FailureKind::Decoding)).or_else(|| is_late.then(late))
+        count_skips(&mut self.skipped, skipped?, self.keeps_late_records)
+    }
+
+    /// Calls [`Task::release_buffered`], and handles skipped records in the same way as unbuffered ones.
+    pub(crate) fn release_buffered(
+        &mut self,
+        topology: &Topology,
+        globals: &GlobalStores,
+        until: Timestamp,
+        limit: usize,
+        now: Timestamp,
+    ) -> Result<usize, TaskError> {
+        self.count_deferred_skips();
+        self.task.release_buffered(globals, until, limit, now, &mut |topic, record, skipped| {
+            let Some((reason, kind)) = count_skips(&mut self.skipped, skipped, self.keeps_late_records) else { return };
+            self.dead_letters.push(DeadLetter {
+                kind,
+                topic: topology.topics()[topic].to_string(),
+                partition: self.id.partition,
+                offset: record.offset.0,
+                timestamp_ms: record.timestamp.0,
+                key: record.key.map(<[u8]>::to_vec),
+                value: record.value.map(<[u8]>::to_vec),
+                headers: record.headers.clone(),
+                reason,
+            });
+        })
     }
 
     /// Counts the skips that operators reported outside the processing of a record, such as during a flush.

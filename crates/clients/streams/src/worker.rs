@@ -367,7 +367,7 @@ impl Worker {
         let count = outcome?;
         let written = task.task.output().records().len();
         let released = match &mut self.event_time {
-            Some(progress) => progress.advance_task(task, globals, RECORDS_PER_TIME_SLICE, now),
+            Some(progress) => progress.advance_task(task, &self.shared.topology, globals, RECORDS_PER_TIME_SLICE, now),
             None => Ok(0),
         };
         let advanced = released.and_then(|released| task.task.advance_wall_clock(globals, now).map(|()| released));

@@ -9,7 +9,7 @@ use crate::operators::kstream::KStream;
 use crate::record::Record;
 use crate::runtime::changelog_format::ChangelogFormat;
 use crate::runtime::context::{ProcessResult, RecordForwarder, STREAM_TIME, TaskContext, record_operator};
-use crate::runtime::event_time::{Precedence, ReorderBuffer};
+use crate::runtime::event_time::{Precedence, ReorderBuffer, split_timed_value};
 use crate::runtime::graph::{OperatorProperties, StoreKind};
 use types::Timestamp;
 
@@ -31,11 +31,8 @@ impl<T: Datum> Datum for TimedValue<T> {
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, DeserializationError> {
-        let truncated = || DeserializationError("a record of an ordered repartition topic is truncated".to_owned());
-        let (time, rest) = bytes.split_first_chunk::<8>().ok_or_else(truncated)?;
-        let (has_value, rest) = rest.split_first().ok_or_else(truncated)?;
-        let value = if *has_value == 0 { None } else { Some(T::decode(rest)?) };
-        Ok(TimedValue { event_time: Timestamp(i64::from_be_bytes(*time)), value })
+        let (event_time, value) = split_timed_value(bytes)?;
+        Ok(TimedValue { event_time, value: value.map(T::decode).transpose()? })
     }
 }
 

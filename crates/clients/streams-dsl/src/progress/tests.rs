@@ -121,9 +121,33 @@ fn ordered_repartition_joins_each_event_with_the_row_of_its_time() {
         }
     }
     assert_eq!(task.advance_watermark(&globals, Timestamp(30), NOW), Ok(false));
-    assert_eq!(task.release_buffered(&globals, Timestamp(29), 100, NOW), Ok(4));
+    assert_eq!(task.release_buffered(&globals, Timestamp(29), 100, NOW, &mut |_, _, _| ()), Ok(4));
     assert_eq!(results(&mut task, &topology), ["a:1"]);
-    assert_eq!(task.release_buffered(&globals, Timestamp(30), 100, NOW), Ok(1));
+    assert_eq!(task.release_buffered(&globals, Timestamp(30), 100, NOW, &mut |_, _, _| ()), Ok(1));
     assert_eq!((results(&mut task, &topology), task.newest_buffered()), (vec!["b:3".to_owned()], None));
     assert_eq!(task.advance_watermark(&globals, Timestamp(30), NOW), Ok(true));
+}
+
+#[test]
+fn late_record_from_a_reorder_buffer_is_reported_with_its_own_time_and_value() {
+    let topology = build(|builder| {
+        let events = builder.stream::<String, Option<String>>("in").repartition_in_order("in", Precedence::Stream);
+        let windows = TimeWindows::of_size(Duration::from_secs(1)).grace(Duration::ZERO);
+        let counts = events.group_by_key().windowed_by(windows).count("counts");
+        counts.to_stream().select_key(|_, _| "all".to_owned()).to("out");
+    });
+    let mut driver = TestDriver::new(&topology);
+    for (value, millis) in [("on time", 5_000), ("late", 10)] {
+        driver.pipe_record("in", record(value, millis)).expect("the record should be processed");
+    }
+    let (mut task, globals) = (task_reading(&topology, "app-in-repartition"), GlobalStores::new(&topology, open));
+    assert_eq!(task.advance_watermark(&globals, Timestamp(5_000), NOW), Ok(true));
+    for (offset, record) in (0..).zip(driver.read_records("app-in-repartition")) {
+        process(&mut task, &topology, ("app-in-repartition", offset), &record);
+    }
+    let mut skips = Vec::new();
+    let released = task.release_buffered(&globals, Timestamp(5_000), 100, NOW, &mut |_, record, skipped| {
+        skips.push((record.timestamp.0, record.value.map(<[u8]>::to_vec), skipped.counts.to_string()));
+    });
+    assert_eq!((released, skips), (Ok(2), vec![(10, Some(b"late".to_vec()), "late=1".to_owned())]));
 }

@@ -6,9 +6,10 @@ use crate::error::TaskError;
 use crate::output::RecordEnvelope;
 use crate::record::Headers;
 use crate::runtime::context::{Punctuation, PunctuationType, RecordOrigin};
-use crate::runtime::event_time::{EventTimeClocks, OperatorTime, ReorderBuffer, is_future};
+use crate::runtime::event_time::{EventTimeClocks, OperatorTime, ReorderBuffer, is_future, split_timed_value};
 use crate::runtime::source::InputRecord;
 use crate::runtime::state::decode_error;
+use crate::skipped::Skipped;
 use crate::store::Row;
 use std::ops::Bound;
 use types::{Offset, Timestamp};
@@ -69,6 +70,9 @@ impl Task {
     /// Processes the buffered records with order times up to and including `until`, but at most `limit` of them.
     /// Returns the number of records processed.
     ///
+    /// `on_skip` is called for each record that an operator skips. It receives the index of the repartition topic, the
+    /// record with its original timestamp and value, and the reasons.
+    ///
     /// # Errors
     ///
     /// Fails like [`Task::process`]. The caller must abort the task after any error.
@@ -78,6 +82,7 @@ impl Task {
         until: Timestamp,
         limit: usize,
         now: Timestamp,
+        on_skip: &mut dyn FnMut(usize, InputRecord<'_>, Skipped),
     ) -> Result<usize, TaskError> {
         let (Some(clocks), Some(_)) = (self.operator_time.clocks(), self.newest_buffered()) else { return Ok(0) };
         let mut heads: Vec<Option<Row>> = (0..self.event_time.buffers.len()).map(|at| self.oldest_row(at)).collect();
@@ -95,6 +100,10 @@ impl Task {
             let (key, value) = (key.as_deref(), value.as_deref());
             let incoming = InputRecord { offset, timestamp, key, value, headers: &headers };
             self.run_operators(globals, buffer.topic, incoming, now)?;
+            if let Some(skipped) = self.output.take_skipped() {
+                let (timestamp, value) = split_timed_value(value.unwrap_or_default()).map_err(decode_error)?;
+                on_skip(buffer.topic, InputRecord { timestamp, value, ..incoming }, skipped);
+            }
             heads[at] = self.oldest_row(at);
             count += 1;
         }

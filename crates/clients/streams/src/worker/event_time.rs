@@ -13,6 +13,7 @@ use client::{Admin, Isolation};
 use std::collections::{BTreeMap, VecDeque};
 use streams_dsl::{
     GlobalStores, IDLE_TIMEOUT_MS, InputPartitionId, PartitionProgress, ProgressTracker, TaskError, TimeBounds,
+    Topology,
 };
 use tokio::time::{Duration, Instant};
 use types::Timestamp;
@@ -84,6 +85,7 @@ impl EventTimeProgress {
     pub(super) fn advance_task(
         &mut self,
         task: &mut ActiveTask,
+        topology: &Topology,
         globals: &GlobalStores,
         limit: usize,
         now: Timestamp,
@@ -99,7 +101,7 @@ impl EventTimeProgress {
             if !barrier.ends.iter().all(is_read) {
                 break;
             }
-            released += task.task.release_buffered(globals, barrier.release_until, limit - released, now)?;
+            released += task.release_buffered(topology, globals, barrier.release_until, limit - released, now)?;
             if released == limit {
                 break;
             }
