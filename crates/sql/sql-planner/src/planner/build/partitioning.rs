@@ -64,6 +64,8 @@ impl PlanTopologyBuilder<'_> {
             _ if group.aggregates.iter().any(|call| call.depends_on_order()) => {
                 self.partition_in_order(events, Precedence::Stream)
             }
+            // The value index has its own repartition topic.
+            _ if group.has_value_index => events,
             _ => self.partition_by_key(events),
         }
     }

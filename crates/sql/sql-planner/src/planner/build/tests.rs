@@ -131,6 +131,22 @@ fn unbounded_joins_equal_the_batch_result() {
 }
 
 #[test]
+fn unbounded_join_result_has_the_later_timestamp_in_either_order_of_arrival() {
+    let statement = "CREATE MATERIALIZED VIEW m AS SELECT s.v AS a, t.v AS b FROM s JOIN t ON s.g = t.g";
+    for inputs in [[("s", 20), ("t", 10)], [("t", 10), ("s", 20)]] {
+        let query = start_query(&mut declare_sources(), statement);
+        let mut driver = TestDriver::new(&query.topology("test").expect("the topology should build"));
+        for (topic, millis) in inputs {
+            let (key, value) = (Some(b"1".to_vec()), Some(br#"{"g": 1, "v": 2}"#.to_vec()));
+            let record = TestRecord { key, value, timestamp: types::Timestamp(millis), ..TestRecord::default() };
+            driver.pipe_record(topic, record).expect("the record should be processed");
+        }
+        let timestamps: Vec<i64> = driver.read_records("M").iter().map(|record| record.timestamp.0).collect();
+        assert_eq!(timestamps, [20], "{inputs:?}");
+    }
+}
+
+#[test]
 fn count_distinct_keeps_the_state_layout_that_it_was_stored_with() {
     let layout = |stored: Option<&str>| {
         let mut catalog = declare_sources();

@@ -1,8 +1,9 @@
 //! Joins without a time bound.
 //!
 //! The changes of both sides pass through one repartition topic, keyed by the join key. The store holds each row under
-//! the key (join key, side, row ID), so a change reads only the rows that have the same join key. The number of a row's
-//! matches is appended to the stored row. It is kept up to date only on the outer side of an outer join.
+//! the key (join key, side, row ID), so a change reads only the rows that have the same join key. A row's timestamp and
+//! its number of matches are appended to the stored row. That number is kept up to date only on the outer side of an
+//! outer join.
 
 use super::changes::{ASCENDING, EventIds, KeyedRow, Route, RowChange, write_sortable, write_terminated};
 use super::{PlanTopologyBuilder, SerializedKey, StreamOrTable};
@@ -11,7 +12,8 @@ use crate::expr::Expr;
 use crate::planner::relation::UnboundedJoin;
 use crate::value::{Row, Value};
 use std::sync::Arc;
-use streams_dsl::{Datum, KStream, KeyValueStore, Processor, ProcessorContext, Record, SkipReason, TaskError};
+use streams_dsl::{Datum, Headers, KStream, KeyValueStore, Processor, ProcessorContext, Record, SkipReason, TaskError};
+use types::Timestamp;
 
 /// Maximum number of rows that are read from the store at a time.
 const SCAN_BATCH_ROWS: usize = 256;
@@ -97,23 +99,16 @@ impl JoinLayout {
         Row(row)
     }
 
-    /// Emits or deletes the result for the rows with the given IDs.
-    fn emit(
-        &self,
-        context: &mut Context<'_, '_>,
-        join_key: &[u8],
-        ids: [Option<&[u8]>; 2],
-        row: Option<Row>,
-    ) -> Result<(), TaskError> {
-        let key = self.is_table.then(|| {
+    /// Returns the key of the result for the rows with the given IDs. A stream of results has no key.
+    fn result_key(&self, join_key: &[u8], ids: [Option<&[u8]>; 2]) -> Option<SerializedKey> {
+        self.is_table.then(|| {
             let mut key = join_key.to_vec();
             for id in ids {
                 key.push(u8::from(id.is_some()));
                 write_terminated(id.unwrap_or_default(), &mut key);
             }
             key
-        });
-        context.forward(&key, &row)
+        })
     }
 
     /// Emits the result of a row without a match, or deletes that result if `is_present` is false.
@@ -126,7 +121,7 @@ impl JoinLayout {
         is_present: bool,
     ) -> Result<(), TaskError> {
         let row = is_present.then(|| self.combine(by_side(side, row, &[][..])));
-        self.emit(context, join_key, by_side(side, Some(id), None), row)
+        context.forward(&self.result_key(join_key, by_side(side, Some(id), None)), &row)
     }
 
     /// Joins a change with each stored row of the other side. Returns the number of matches of the old row and of the
@@ -137,6 +132,7 @@ impl JoinLayout {
         join_key: &[u8],
         id: &[u8],
         change: &RowChange,
+        headers: &Headers,
     ) -> Result<(i64, i64), TaskError> {
         let (side, other_side) = (usize::from(change.input), usize::from(1 - change.input));
         let prefix = [join_key, &[1 - change.input][..]].concat();
@@ -145,7 +141,8 @@ impl JoinLayout {
             let mut batch = context.scan_prefix(&self.rows, &prefix, after.as_deref(), SCAN_BATCH_ROWS);
             for (key, stored) in &batch {
                 let Row(mut other) = Row::decode(stored).map_err(TaskError::Row)?;
-                let matches = other.pop().and_then(|count| count.as_i64()).expect("a stored row should have a count");
+                let mut pop = || other.pop().and_then(|last| last.as_i64()).expect("a stored row should have a suffix");
+                let (matches, other_time) = (pop(), pop());
                 let other_id = &key[prefix.len()..];
                 let joined = |row: &Option<Row>| {
                     let row = self.combine(by_side(side, &row.as_ref()?.0[..], &other[..]));
@@ -159,11 +156,13 @@ impl JoinLayout {
                     if matches == 0 || remaining == 0 {
                         self.emit_unmatched(context, join_key, other_side, (other_id, &other[..]), remaining == 0)?;
                     }
-                    other.push(Value::BigInt(remaining));
+                    other.extend([other_time, remaining].map(Value::BigInt));
                     context.put(&self.rows, key, Some(&Row(other)));
                 }
                 if lost + gained > 0 {
-                    self.emit(context, join_key, by_side(side, Some(id), Some(other_id)), new)?;
+                    let key = self.result_key(join_key, by_side(side, Some(id), Some(other_id)));
+                    let timestamp = context.timestamp().max(Timestamp(other_time));
+                    context.forward_with_timestamp(&key, &new, timestamp, headers)?;
                 }
             }
             if batch.len() < SCAN_BATCH_ROWS {
@@ -197,8 +196,9 @@ impl Processor<SerializedKey, RowChange> for JoinRows {
         let id = self.ids.id_of(context, &layout.rows, change)?;
         let (mut old_matches, mut new_matches) = (0, 0);
         if join_key[0] == MATCHABLE {
-            (old_matches, new_matches) = layout.join_change(context, join_key, &id, change)?;
-            let stored = change.new.as_ref().map(|row| Row([&row.0[..], &[Value::BigInt(new_matches)][..]].concat()));
+            (old_matches, new_matches) = layout.join_change(context, join_key, &id, change, record.headers)?;
+            let suffix = [record.timestamp.0, new_matches].map(Value::BigInt);
+            let stored = change.new.as_ref().map(|row| Row([&row.0[..], &suffix[..]].concat()));
             context.put(&layout.rows, &[&join_key[..], &[change.input][..], &id[..]].concat(), stored.as_ref());
         }
         let was_unmatched = change.old.as_ref().filter(|_| old_matches == 0);
