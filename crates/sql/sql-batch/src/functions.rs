@@ -1,6 +1,7 @@
 //! The functions and operators of continuous queries that standard SQL lacks, and limits on DataFusion's own functions.
 
 mod adapter;
+mod lambdas;
 mod limited;
 mod operators;
 
@@ -10,6 +11,7 @@ use adapter::Adapter;
 use datafusion::error::{DataFusionError, Result};
 use datafusion::execution::{FunctionRegistry, SessionState, SessionStateBuilder};
 use datafusion::logical_expr::ScalarUDF;
+use lambdas::{LAMBDA_FUNCTIONS, LambdaFunction};
 use limited::{ESTIMATORS, Limited};
 use operators::Operators;
 use sql_planner::ScalarFunction;
@@ -33,6 +35,9 @@ pub(crate) fn register(mut builder: SessionStateBuilder) -> Result<SessionState>
         if name == OVERRIDDEN || (name != OMITTED && !state.scalar_functions().contains_key(&name)) {
             state.register_udf(Arc::new(ScalarUDF::new_from_impl(Adapter::new(name, function))))?;
         }
+    }
+    for (name, text_index) in LAMBDA_FUNCTIONS {
+        state.register_udf(Arc::new(ScalarUDF::new_from_impl(LambdaFunction::new(name, text_index))))?;
     }
     for (name, _) in ESTIMATORS {
         let inner = state.udf(name)?;

@@ -167,6 +167,7 @@ impl Resolver<'_> {
                 self.names.record_alias(alias);
             }
         }
+        select.projection = scope.expand_struct_wildcards(std::mem::take(&mut select.projection))?;
         let written = select.projection.clone();
         calls::rewrite(select, &scope, self.user)?;
         select.projection.iter_mut().zip(&written).for_each(|(item, written)| keep_name(item, written));
@@ -226,26 +227,29 @@ impl Resolver<'_> {
             alias.columns.push(TableAliasColumnDef { name: alias.name.clone(), data_type: None });
         }
         let columns = self.apply_alias(alias, columns);
-        Ok(Scope::of(Relation { name: alias.name.value.clone(), columns, has_pseudocolumns: false }))
+        Ok(Scope::of(Relation { name: alias.name.value.clone(), columns, table_schema: None }))
     }
 
     fn resolve_table(&mut self, name: &ObjectName, alias: &mut Option<TableAlias>) -> Result<Relation> {
         let cte = simple_name(name).and_then(|name| self.ctes.iter().rfind(|cte| cte.name == name.value));
-        let (columns, has_pseudocolumns) = match cte.map(|cte| (cte.columns.clone(), cte.relations)) {
+        let (columns, table_schema) = match cte.map(|cte| (cte.columns.clone(), cte.relations)) {
             Some((columns, relations)) => {
                 self.count_relations(relations)?;
-                (columns, false)
+                (columns, None)
             }
-            None => (Some(self.find_table(name)?.visible_columns()), true),
+            None => {
+                let table = self.find_table(name)?;
+                (Some(table.visible_columns()), Some(table.provider.schema()))
+            }
         };
         let Some(alias) = alias else {
-            return Ok(Relation { name: last_part(name)?.value.clone(), columns, has_pseudocolumns });
+            return Ok(Relation { name: last_part(name)?.value.clone(), columns, table_schema });
         };
-        if has_pseudocolumns && !alias.columns.is_empty() {
+        if table_schema.is_some() && !alias.columns.is_empty() {
             return Err(BatchError::unsupported("a list of column aliases for a stream or table"));
         }
         let columns = self.apply_alias(alias, columns);
-        Ok(Relation { name: alias.name.value.clone(), columns, has_pseudocolumns })
+        Ok(Relation { name: alias.name.value.clone(), columns, table_schema })
     }
 
     /// Rewrites `factor` if it is `LATEST(table)`.

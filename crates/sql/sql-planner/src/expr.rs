@@ -195,7 +195,8 @@ impl Expr {
         self.eval_within_budget(&[]).map_or_else(too_large, Ok)
     }
 
-    fn eval_within_budget(&self, row: &[Value]) -> Option<Value> {
+    /// Returns the value for a row, or `None` if it exceeds the [`EvalBudget`].
+    pub(crate) fn eval_within_budget(&self, row: &[Value]) -> Option<Value> {
         let budget = EvalBudget::default();
         let value = self.eval(EvalScope { row, lambda_arguments: &[], budget: &budget }).into_owned();
         if budget.has_failed() {

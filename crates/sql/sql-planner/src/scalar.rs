@@ -1,5 +1,9 @@
 //! The scalar functions and time syntax of continuous queries, for use by bounded queries.
 
+mod lambdas;
+
+pub use lambdas::{LambdaCall, Lambdas};
+
 use crate::functions::{self, FUNCTIONS_BY_CATEGORY, Function};
 use crate::json::{TimeFormat, write_value};
 use crate::limits::value_size_bytes;

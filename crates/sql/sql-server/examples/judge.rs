@@ -339,7 +339,11 @@ impl RecordsByTopic {
             Select::Pull(query) => query,
         };
         for (topic, _, record) in self.records_in_order(&query.topics()) {
-            reader.push(&topic, 0, record.timestamp.0, record.key.as_deref(), record.value.as_deref());
+            let headers: Vec<record::Header<'_>> =
+                record.headers.0.iter().map(|(key, value)| record::Header { key, value: value.as_deref() }).collect();
+            let (key, value) = (record.key.as_deref(), record.value.as_deref());
+            let record = record::NewRecord { timestamp: record.timestamp, key, value, headers: &headers };
+            reader.push_batch(&topic, 0, record::Compression::NONE, &[record]);
         }
         let columns = query.columns().iter().map(|one| (one.stored_name.clone(), sql_batch::sql_type(&one.data_type)));
         let (columns, mut rows): (Vec<(String, Type)>, Vec<Vec<Value>>) = (columns.collect(), Vec::new());

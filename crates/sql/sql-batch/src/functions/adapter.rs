@@ -29,7 +29,7 @@ impl Adapter {
     }
 }
 
-fn argument_type(ty: &DataType) -> Type {
+pub(super) fn argument_type(ty: &DataType) -> Type {
     if *ty == DataType::Null { Type::Null } else { sql_type(ty) }
 }
 
@@ -56,19 +56,29 @@ impl ScalarUDFImpl for Adapter {
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let call = self.resolve(&args.args.iter().map(ColumnarValue::data_type).collect::<Vec<_>>())?;
-        let mut columns = Vec::new();
-        for argument in &args.args {
-            // A constant becomes one value, which all rows share.
-            columns.push(array_to_values(argument.to_array(1)?.as_ref())?);
-        }
-        let (mut results, mut result_bytes) = (Vec::with_capacity(args.number_rows), 0_usize);
-        for row in 0..args.number_rows {
-            let values: Vec<Value> = columns.iter().map(|column| column[row.min(column.len() - 1)].clone()).collect();
-            let result = call.evaluate(&values, MAX_RESULT_BYTES.saturating_sub(result_bytes));
-            let (value, bytes) = result.ok_or_else(|| result_too_large(&self.name))?;
-            result_bytes += bytes;
-            results.push(value);
-        }
-        Ok(ColumnarValue::Array(values_to_array(&results, &call.result)?))
+        evaluate_rows(&self.name, &args, &call.result, |values, max_bytes| call.evaluate(values, max_bytes))
     }
+}
+
+/// Calls `evaluate` with the arguments of each row and the maximum size of its result in bytes.
+pub(super) fn evaluate_rows(
+    function: &str,
+    args: &ScalarFunctionArgs,
+    result_type: &Type,
+    evaluate: impl Fn(&[Value], usize) -> Option<(Value, usize)>,
+) -> Result<ColumnarValue> {
+    let mut columns = Vec::new();
+    for argument in &args.args {
+        // A constant becomes one value, which all rows share.
+        columns.push(array_to_values(argument.to_array(1)?.as_ref())?);
+    }
+    let (mut results, mut result_bytes) = (Vec::with_capacity(args.number_rows), 0_usize);
+    for row in 0..args.number_rows {
+        let values: Vec<Value> = columns.iter().map(|column| column[row.min(column.len() - 1)].clone()).collect();
+        let result = evaluate(&values, MAX_RESULT_BYTES.saturating_sub(result_bytes));
+        let (value, bytes) = result.ok_or_else(|| result_too_large(function))?;
+        result_bytes += bytes;
+        results.push(value);
+    }
+    Ok(ColumnarValue::Array(values_to_array(&results, result_type)?))
 }

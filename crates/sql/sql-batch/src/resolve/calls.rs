@@ -1,5 +1,5 @@
-//! Rewrites the expressions of one query: ksqlDB's aggregates, constructors and lambdas, `current_user`, and references
-//! to the columns of `USING`.
+//! Rewrites the expressions of one query: ksqlDB's aggregates and constructors, `current_user`, and references to
+//! the columns of `USING`.
 
 use super::scope::Scope;
 use super::template::{expression, placeholders};
@@ -7,8 +7,8 @@ use crate::error::{BatchError, Result};
 use crate::functions::TIME_COLUMNS;
 use crate::syntax::{self, column_name, flow, function_name};
 use datafusion::sql::sqlparser::ast::{
-    DuplicateTreatment, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, LambdaFunction,
-    LambdaFunctionParameter, LambdaSyntax, ObjectName, OneOrManyWithParens, Query, Value, VisitMut, VisitorMut,
+    DuplicateTreatment, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, ObjectName, Query,
+    Value, VisitMut, VisitorMut,
 };
 use sql_planner::ScalarFunction;
 use std::ops::ControlFlow;
@@ -142,18 +142,6 @@ fn adjust_call(function: &mut Function, name: &str) -> Result<()> {
         "stddev_sample" => "stddev_samp",
         "correlation" => "corr",
         "explode" => "unnest",
-        "transform" | "filter" => {
-            let [_, lambda] = list.args.as_mut_slice() else { return Err(unsupported_lambda()) };
-            let FunctionArg::ExprNamed { name: Expr::Identifier(item), arg: FunctionArgExpr::Expr(body), .. } = lambda
-            else {
-                return Err(unsupported_lambda());
-            };
-            let params = OneOrManyWithParens::One(LambdaFunctionParameter { name: item.clone(), data_type: None });
-            let parsed = LambdaFunction { params, body: Box::new(syntax::take(body)), syntax: LambdaSyntax::Arrow };
-            *lambda = FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Lambda(parsed)));
-            if name == "filter" { "array_filter" } else { "array_transform" }
-        }
-        "reduce" => return Err(unsupported_lambda()),
         _ => {
             if let Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(first))) = list.args.first_mut()
                 && let Expr::Identifier(unit) = &*first
@@ -170,10 +158,6 @@ fn adjust_call(function: &mut Function, name: &str) -> Result<()> {
     };
     function.name = ObjectName::from(vec![Ident::new(standard_name)]);
     Ok(())
-}
-
-fn unsupported_lambda() -> BatchError {
-    BatchError::unsupported("a lambda other than TRANSFORM(array, x => ..) or FILTER(array, x => ..)")
 }
 
 /// Rewrites `STRUCT(name := value, ..)` and `MAP(key := value, ..)`.

@@ -3,10 +3,11 @@
 use super::template;
 use crate::columns::PSEUDOCOLUMNS;
 use crate::error::{BatchError, Result};
-use crate::syntax::{quoted, simple_name};
+use crate::syntax::{MARKER_QUOTE, quoted, simple_name};
+use datafusion::arrow::datatypes::{DataType, Fields, SchemaRef};
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, ExcludeSelectItem, Expr, JoinConstraint, JoinOperator, ObjectName, SelectItem,
-    SelectItemQualifiedWildcardKind, WildcardAdditionalOptions,
+    AccessExpr, BinaryOperator, ExcludeSelectItem, Expr, JoinConstraint, JoinOperator, ObjectName, SelectItem,
+    SelectItemQualifiedWildcardKind, Subscript, Value, WildcardAdditionalOptions,
 };
 
 /// Maximum number of columns in a `SELECT`, as in PostgreSQL.
@@ -21,14 +22,16 @@ pub(super) struct Relation {
     pub(super) name: String,
     /// The columns of `*`, or `None` if only DataFusion knows them. Such a relation has no hidden columns.
     pub(super) columns: Option<Vec<String>>,
-    pub(super) has_pseudocolumns: bool,
+    /// The schema, including the pseudocolumns, if the relation is a stream or table.
+    pub(super) table_schema: Option<SchemaRef>,
 }
 
 impl Relation {
     /// Returns a reference to a column, if the relation is known to have it.
     pub(super) fn column(&self, name: &str) -> Option<Expr> {
         let is_declared = self.columns.iter().flatten().any(|column| column == name);
-        (is_declared || (self.has_pseudocolumns && PSEUDOCOLUMNS.contains(&name))).then(|| qualified(&self.name, name))
+        (is_declared || (self.table_schema.is_some() && PSEUDOCOLUMNS.contains(&name)))
+            .then(|| qualified(&self.name, name))
     }
 
     fn outputs(&self) -> Vec<Output> {
@@ -197,6 +200,53 @@ impl Scope {
         self.relations.first()?.column(name)
     }
 
+    /// Replaces each `s->*` with the fields of the struct `s`.
+    pub(super) fn expand_struct_wildcards(&self, items: Vec<SelectItem>) -> Result<Vec<SelectItem>> {
+        let mut expanded = Vec::new();
+        for item in items {
+            if let SelectItem::UnnamedExpr(Expr::CompoundFieldAccess { root, access_chain }) = &item
+                && let [path @ .., AccessExpr::Subscript(Subscript::Index { index })] = access_chain.as_slice()
+                && matches!(index, Expr::Identifier(name) if name.quote_style == Some(MARKER_QUOTE))
+            {
+                let Some(fields) = self.struct_fields(root, path) else {
+                    return Err(BatchError::unsupported("->* after anything but a struct column of a stream or table"));
+                };
+                for field in &fields {
+                    let index = Expr::value(Value::DoubleQuotedString(field.name().clone()));
+                    let access_chain = [path, &[AccessExpr::Subscript(Subscript::Index { index })][..]].concat();
+                    let expr = Expr::CompoundFieldAccess { root: root.clone(), access_chain };
+                    expanded.push(SelectItem::UnnamedExpr(expr));
+                }
+            } else {
+                expanded.push(item);
+            }
+            check_column_count(&expanded)?;
+        }
+        Ok(expanded)
+    }
+
+    /// Returns the fields of a struct that is a column of a stream or table, or is nested in such a column.
+    fn struct_fields(&self, root: &Expr, path: &[AccessExpr]) -> Option<Fields> {
+        let mut names: Vec<&str> = match root {
+            Expr::Identifier(name) => vec![name.value.as_str()],
+            Expr::CompoundIdentifier(parts) => parts.iter().map(|part| part.value.as_str()).collect(),
+            _ => return None,
+        };
+        let named = self.relations.iter().find(|relation| names.len() > 1 && relation.name == names[0]);
+        let relation = named.or_else(|| self.relations.iter().find(|relation| relation.column(names[0]).is_some()))?;
+        for access in path {
+            let AccessExpr::Subscript(Subscript::Index { index: Expr::Value(index) }) = access else { return None };
+            let Value::DoubleQuotedString(name) = &index.value else { return None };
+            names.push(name.as_str());
+        }
+        let mut fields = relation.table_schema.as_ref()?.fields();
+        for name in names.into_iter().skip(usize::from(named.is_some())) {
+            let DataType::Struct(inner) = fields.find(name)?.1.data_type() else { return None };
+            fields = inner;
+        }
+        Some(fields.clone())
+    }
+
     pub(super) fn expand_wildcards(&self, items: Vec<SelectItem>) -> Result<Vec<SelectItem>> {
         let mut expanded = Vec::new();
         for item in items {
@@ -216,12 +266,17 @@ impl Scope {
                 }
                 _ => expanded.push(item),
             }
-            if expanded.len() > MAX_COLUMNS {
-                return Err(BatchError::new("54011", format!("a SELECT can have at most {MAX_COLUMNS} columns")));
-            }
+            check_column_count(&expanded)?;
         }
         Ok(expanded)
     }
+}
+
+fn check_column_count(items: &[SelectItem]) -> Result<()> {
+    if items.len() > MAX_COLUMNS {
+        return Err(BatchError::new("54011", format!("a SELECT can have at most {MAX_COLUMNS} columns")));
+    }
+    Ok(())
 }
 
 pub(super) fn qualified(relation: &str, column: &str) -> Expr {

@@ -3,6 +3,8 @@
 //! | written | parsed as |
 //! |---|---|
 //! | `s->f` | `s["f"]` |
+//! | `s->*` | `s[[*]]` |
+//! | `TRANSFORM(a, x => x + n)` | `TRANSFORM(a, 'x => x + n', "N")` |
 //! | `TABLE t` | `SELECT * FROM t` |
 //! | `f(a := 1)` | `f(a => 1)` |
 //! | `FROM s WINDOW TUMBLING (..)` | `FROM s, [tumbling](size_ms)` |
@@ -26,6 +28,9 @@ const MAX_TOKENS: usize = 250_000;
 
 /// Maximum number of consecutive subscripts and nested array types in a statement.
 const MAX_DIMENSIONS: usize = 500;
+
+/// Maximum number of tokens in the lambdas of one call.
+const MAX_LAMBDA_TOKENS: usize = 10_000;
 
 /// PostgreSQL's lexical rules, with backticks as additional identifier quotes.
 #[derive(Debug)]
@@ -85,10 +90,20 @@ pub(super) fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>> {
     tokens.push(TokenWithSpan::new(Token::EOF, Span::new(end, end)));
     let mut input = Parser::new(&PostgreSqlDialect {}).with_tokens_with_locations(tokens);
     let mut output: Vec<TokenWithSpan> = Vec::new();
+    // For each open parenthesis, whether it belongs to a function that takes lambdas.
+    let mut takes_lambdas = Vec::new();
     loop {
         let TokenWithSpan { token, span } = input.next_token();
-        let is_end = token == Token::EOF;
-        let replacement = replace(token, output.last().map(|previous| &previous.token), &mut input)?;
+        let (is_end, previous) = (token == Token::EOF, output.last().map(|previous| &previous.token));
+        if token == Token::LParen {
+            takes_lambdas.push(previous.is_some_and(|name| is_word(name, &["TRANSFORM", "FILTER", "REDUCE"])));
+        } else if token == Token::RParen {
+            takes_lambdas.pop();
+        }
+        let replacement = match token == Token::Comma && takes_lambdas.last() == Some(&true) && is_lambda(&input) {
+            true => lambdas(&mut input)?,
+            false => replace(token, previous, &mut input)?,
+        };
         output.extend(replacement.into_iter().map(|token| TokenWithSpan::new(token, span)));
         if is_end {
             break;
@@ -118,6 +133,11 @@ fn replace(token: Token, previous: Option<&Token>, input: &mut Parser<'_>) -> Re
         let stored = if field.quote_style.is_some() { field.value.clone() } else { field.value.to_uppercase() };
         return Ok(vec![Token::LBracket, Token::DoubleQuotedString(batch_name(&stored)), Token::RBracket]);
     }
+    if (token == Token::Arrow && input.consume_token(&Token::Mul))
+        || matches!(&token, Token::CustomBinaryOperator(operator) if operator == "->*")
+    {
+        return Ok(vec![Token::LBracket, Token::make_word("*", Some(MARKER_QUOTE)), Token::RBracket]);
+    }
     let starts_query =
         previous.is_none_or(|token| matches!(token, Token::LParen | Token::RParen) || is_word(token, &BEFORE_QUERY));
     if starts_query && is_word(&token, &["TABLE"]) && matches!(next, Token::Word(_)) {
@@ -138,6 +158,51 @@ fn replace(token: Token, previous: Option<&Token>, input: &mut Parser<'_>) -> Re
         return within(input);
     }
     Ok(vec![token])
+}
+
+/// Returns whether the next tokens are `x =>` or `(x, y) =>`. A lambda has at most three parameters.
+fn is_lambda(input: &Parser<'_>) -> bool {
+    use Token::{Comma, LParen, RArrow, RParen, Word};
+    matches!(
+        input.peek_tokens::<8>(),
+        [Word(_), RArrow, ..]
+            | [LParen, Word(_), RParen, RArrow, ..]
+            | [LParen, Word(_), Comma, Word(_), RParen, RArrow, ..]
+            | [LParen, Word(_), Comma, Word(_), Comma, Word(_), RParen, RArrow]
+    )
+}
+
+/// Consumes the remaining arguments of a call, which are lambdas. Returns their text and the columns that they capture
+/// as arguments, each preceded by a comma.
+fn lambdas(input: &mut Parser<'_>) -> Result<Vec<Token>> {
+    let (mut words, mut depth) = (Vec::new(), 0_usize);
+    let quote = |text: &str, quote: char| format!("{quote}{}{quote}", text.replace(quote, &format!("{quote}{quote}")));
+    loop {
+        match &input.peek_token_ref().token {
+            Token::EOF => break,
+            Token::RParen if depth == 0 => break,
+            Token::RParen => depth -= 1,
+            Token::LParen => depth += 1,
+            _ => {}
+        }
+        words.push(match input.next_token().token {
+            Token::SingleQuotedString(text) | Token::EscapedStringLiteral(text) => quote(&text, '\''),
+            Token::Word(word) if word.quote_style.is_some() => quote(&word.value, '"'),
+            other => other.to_string(),
+        });
+        if words.len() > MAX_LAMBDA_TOKENS {
+            return Err(BatchError::too_complex("tokens in the lambdas of a call", MAX_LAMBDA_TOKENS));
+        }
+    }
+    let text = words.join(" ");
+    let parsed = sql_planner::Lambdas::parse(&text).map_err(|error| BatchError::new("42601", error.message))?;
+    let mut tokens = vec![Token::Comma, Token::SingleQuotedString(text)];
+    for column in parsed.captured_columns() {
+        for (index, part) in column.iter().enumerate() {
+            tokens.extend([if index == 0 { Token::Comma } else { Token::Period }, Token::make_word(part, Some('"'))]);
+        }
+    }
+    Ok(tokens)
 }
 
 /// Parses a `WINDOW` clause from its kind on. Grace period and retention have no effect, because a bounded query

@@ -177,6 +177,24 @@ fn functions_of_continuous_queries_work() {
 }
 
 #[test]
+fn lambdas_work_on_arrays_and_maps_and_capture_columns() {
+    let shop = shop();
+    let sql = "SELECT REDUCE(tags, item, (text, t) => text + '''' + t), FILTER(tags, t => t <> o.item AND t > 'a'), \
+               TRANSFORM(MAP('n' := 2), (k, v) => UCASE(k), (k, v) => v + id)['N'] FROM orders AS o WHERE id = 1";
+    assert_eq!(shop.rows(sql), ["tea'a'b|[b]|3"]);
+    assert!(shop.error("SELECT TRANSFORM(tags, t => UNIX_TIMESTAMP()) FROM orders").message.contains("cannot call"));
+}
+
+#[test]
+fn structs_can_be_expanded_and_compared() {
+    let shop = shop();
+    let sql = "SELECT id, o.address->* FROM orders AS o WHERE address = STRUCT(city := 'Ulm')";
+    assert_eq!(shop.rows(sql), ["1|Ulm"]);
+    assert_eq!(names(&shop, sql)[1], "city");
+    assert_eq!(shop.error("SELECT item->* FROM orders").sqlstate, "0A000");
+}
+
+#[test]
 fn planning_describes_parameters_and_topics() {
     let shop = shop();
     let query = block_on(shop.engine.plan("SELECT amount FROM payments WHERE id = $2", shop.context())).unwrap();

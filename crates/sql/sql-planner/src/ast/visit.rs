@@ -81,7 +81,7 @@ impl Expression {
         visit_parts!(&self.kind, visit);
     }
 
-    fn for_each_child_mut<'a>(&'a mut self, visit: &mut dyn FnMut(&'a mut Expression)) {
+    pub(crate) fn for_each_child_mut<'a>(&'a mut self, visit: &mut dyn FnMut(&'a mut Expression)) {
         visit_parts!(&mut self.kind, visit);
     }
 
