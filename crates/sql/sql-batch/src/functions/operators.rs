@@ -1,11 +1,12 @@
-//! Operators that continuous queries define and PostgreSQL rejects: `+` on strings, and the comparison of a time in
-//! milliseconds with a time string, date or timestamp.
+//! Operators that continuous queries define and PostgreSQL rejects: `+` on strings, subscripts of maps, and the
+//! comparison of a time in milliseconds with a time string, date or timestamp.
 
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::DFSchema;
 use datafusion::error::Result;
-use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
-use datafusion::logical_expr::{Expr, ExprSchemable, Operator, binary_expr, cast, lit};
+use datafusion::functions_nested::expr_fn::{array_element, map_extract};
+use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr, RawFieldAccessExpr};
+use datafusion::logical_expr::{Expr, ExprSchemable, GetFieldAccess, Operator, binary_expr, cast, lit};
 use datafusion::sql::sqlparser::ast::BinaryOperator;
 
 /// The columns that hold milliseconds since the Unix epoch.
@@ -38,6 +39,21 @@ impl ExprPlanner for Operators {
             Some(planned) => PlannerResult::Planned(planned),
             None => PlannerResult::Original(expr),
         })
+    }
+
+    /// Plans `map[key]`. DataFusion's own plan does not convert the key to the type of the map's keys.
+    fn plan_field_access(
+        &self,
+        raw: RawFieldAccessExpr,
+        schema: &DFSchema,
+    ) -> Result<PlannerResult<RawFieldAccessExpr>> {
+        let is_map = matches!(raw.expr.get_type(schema), Ok(DataType::Map(..)));
+        let key = match &raw.field_access {
+            GetFieldAccess::NamedStructField { name } if is_map => lit(name.clone()),
+            GetFieldAccess::ListIndex { key } if is_map => (**key).clone(),
+            _ => return Ok(PlannerResult::Original(raw)),
+        };
+        Ok(PlannerResult::Planned(array_element(map_extract(raw.expr, key), lit(1_i64))))
     }
 }
 

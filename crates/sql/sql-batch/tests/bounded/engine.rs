@@ -122,6 +122,7 @@ fn oversized_statements_are_rejected() {
         format!("SELECT 1{}", " UNION SELECT 1".repeat(1001)),
         format!("SELECT {}id{} FROM orders", "coalesce(".repeat(18), ", id)".repeat(18)),
         format!("SELECT 1 FROM orders GROUP BY CUBE (id{})", ", id".repeat(12)),
+        format!("SELECT id{} FROM orders", " + id".repeat(300)),
         format!("WITH t0 AS (TABLE payments){} TABLE t12", doubling.collect::<String>()),
     ] {
         assert_eq!(shop.error(&sql).sqlstate, "54001");
@@ -183,6 +184,18 @@ fn lambdas_work_on_arrays_and_maps_and_capture_columns() {
                TRANSFORM(MAP('n' := 2), (k, v) => UCASE(k), (k, v) => v + id)['N'] FROM orders AS o WHERE id = 1";
     assert_eq!(shop.rows(sql), ["tea'a'b|[b]|3"]);
     assert!(shop.error("SELECT TRANSFORM(tags, t => UNIX_TIMESTAMP()) FROM orders").message.contains("cannot call"));
+}
+
+#[test]
+fn map_column_is_subscripted_by_a_literal_or_a_column() {
+    let fixture = Fixture::new(&[
+        "CREATE STREAM s (k STRING, m MAP<STRING, INT>) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON')",
+    ]);
+    for value in [r#"{"k": "b", "m": {"a": 1, "b": 2}}"#, r#"{"k": "c", "m": {"b": 3}}"#, r#"{"k": "d"}"#] {
+        fixture.reader.push("s", 0, 0, None, Some(value.as_bytes()));
+    }
+    let sql = "SELECT coalesce(m['a'], 0), coalesce(m[k], 0) FROM s ORDER BY k";
+    assert_eq!(fixture.rows(sql), ["1|2", "0|0", "0|0"]);
 }
 
 #[test]
@@ -279,6 +292,18 @@ fn window_functions_count_against_the_memory_limit() {
         assert_eq!(run(function, too_many_rows), Err("53200"), "{function}");
     }
     assert_eq!(run("array_agg(n) OVER (ORDER BY n ROWS 2 PRECEDING)", 2000).as_deref(), Ok("2000"));
+}
+
+#[test]
+fn batches_of_large_records_stay_small() {
+    let shop = shop();
+    let value = format!(r#"{{"id": 9, "item": "{}"}}"#, "x".repeat(500_000));
+    for _ in 0..24 {
+        shop.reader.push("orders", 0, 0, None, Some(value.as_bytes()));
+    }
+    let batches = shop.run("SELECT item FROM orders WHERE id > 4").unwrap().batches;
+    let rows: Vec<usize> = batches.iter().map(|batch| batch.num_rows()).collect();
+    assert!(rows.iter().sum::<usize>() == 24 && rows.iter().all(|rows| *rows <= 10), "{rows:?}");
 }
 
 #[test]
