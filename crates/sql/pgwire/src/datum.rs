@@ -549,7 +549,7 @@ fn binary_array_to_text(value: &[u8], item: PgType) -> Option<String> {
 /// Formats a parameter as a SQL expression. Returns `None` if the value is invalid or its binary format is unsupported.
 ///
 /// With `is_typed`, the expression is cast to the parameter's type, so that the result columns of a query do not depend
-/// on the value. Without it, the expression is a plain literal, which the dialect of `INSERT` and `CREATE` accepts.
+/// on the value. Without it, the expression is a plain literal, as the dialect of continuous queries requires.
 pub(crate) fn parameter_to_literal(
     value: Option<&[u8]>,
     ty: PgType,
@@ -600,17 +600,19 @@ fn text_to_literal(text: Option<&str>, ty: PgType, is_typed: bool) -> Option<Str
         PgType::NUMERIC if is_number && (!is_typed || text.contains(['.', 'e', 'E'])) => number(text),
         PgType::NUMERIC if is_number => number(&format!("{text}.0")),
         PgType::BYTEA if is_typed => format!("X'{}'", &parse_datum(text, ty)?.to_text()[2..]),
+        PgType::BYTEA => format!("TO_BYTES('{}', 'hex')", &parse_datum(text, ty)?.to_text()[2..]),
         _ if needs_cast(ty) => cast(quoted),
         _ => quoted,
     })
 }
 
-/// Returns the equivalent of `= ANY(array)` for an array of unknown type in text format. Its elements become untyped
-/// literals, which take the type of the value that they are compared with.
-pub(crate) fn array_to_comparison(text: &str) -> Option<String> {
+/// Returns the equivalent of `= ANY(array)`, or of `<> ALL(array)` if `is_negated`, for an array of unknown type in
+/// text format. Its elements become untyped literals, which take the type of the value that they are compared with.
+pub(crate) fn array_to_comparison(text: &str, is_negated: bool) -> Option<String> {
     let items = array_items(text)?.into_iter().map(|item| text_to_literal(item.as_deref(), PgType::UNKNOWN, false));
     let items = items.collect::<Option<Vec<String>>>()?;
-    Some(if items.is_empty() { "= ANY(ARRAY[])".to_owned() } else { format!(" IN ({})", items.join(", ")) })
+    let (empty, operator) = if is_negated { ("<> ALL(ARRAY[])", "NOT IN") } else { ("= ANY(ARRAY[])", "IN") };
+    Some(if items.is_empty() { empty.to_owned() } else { format!(" {operator} ({})", items.join(", ")) })
 }
 
 /// Returns a placeholder of a type, for describing a statement's columns before its parameters are bound.
@@ -677,6 +679,7 @@ mod tests {
         assert_eq!(binary(&[0, 0, 0, 7], PgType::INT4).as_deref(), Some("7"));
         assert_eq!(parameter_to_literal(None, PgType(0), false, true).as_deref(), Some("NULL"));
         assert_eq!(binary(&[1], PgType(600)), None);
+        assert_eq!(binary(&[0, 255], PgType::BYTEA).as_deref(), Some("TO_BYTES('00ff', 'hex')"));
         let array = [0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 23, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0, 4, 0, 0, 0, 9];
         assert_eq!(binary(&array, PgType(1007)).as_deref(), Some("ARRAY[9]"));
     }

@@ -47,9 +47,10 @@ impl Connection {
                 break;
             }
         }
-        let untyped_list = |number: usize| {
+        let untyped_list = |number: usize, is_negated: bool| {
             let is_untyped = parameter_type_oids.get(number).is_none_or(|oid| *oid == 0);
-            datum::array_to_comparison(std::str::from_utf8(values.get(number).copied()??).ok().filter(|_| is_untyped)?)
+            let array = std::str::from_utf8(values.get(number).copied()??).ok().filter(|_| is_untyped)?;
+            datum::array_to_comparison(array, is_negated)
         };
         let text = template.fill_with_lists(|number| literals.get(number).cloned(), untyped_list);
         let Some(text) = text.filter(|_| bytes <= MESSAGE_BYTES_MAX) else {
@@ -161,8 +162,12 @@ struct ParameterReference {
     /// The zero-based number of the parameter.
     number: usize,
     range: Range<usize>,
-    /// The range of `= ANY($1)`, if the reference is written in that way.
-    comparison: Option<Range<usize>>,
+    /// The range of `= ANY($1)` or `<> ALL($1)`, if the reference is written in that way, and whether it is the latter.
+    comparison: Option<(Range<usize>, bool)>,
+}
+
+fn is_word(token: &Token, expected: &str) -> bool {
+    matches!(token, Token::Word(word) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case(expected))
 }
 
 impl<'a> StatementTemplate<'a> {
@@ -188,8 +193,9 @@ impl<'a> StatementTemplate<'a> {
             let Token::Placeholder(name) = token else { return None };
             let number = name.strip_prefix('$')?.parse::<usize>().ok()?.checked_sub(1)?;
             let comparison = match located.get(at.saturating_sub(3)..at + 2) {
-                Some([(Token::Eq, start), (Token::Word(word), _), (Token::LParen, _), _, (Token::RParen, end)]) => {
-                    (word.keyword == Keyword::ANY).then(|| *start..*end + 1)
+                Some([(operator, start), (Token::Word(word), _), (Token::LParen, _), _, (Token::RParen, end)]) => {
+                    matches!((operator, word.keyword), (Token::Eq, Keyword::ANY) | (Token::Neq, Keyword::ALL))
+                        .then(|| (*start..*end + 1, word.keyword == Keyword::ALL))
                 }
                 _ => None,
             };
@@ -201,23 +207,26 @@ impl<'a> StatementTemplate<'a> {
             located.first(),
             Some((Token::Word(word), _)) if matches!(word.keyword, Keyword::INSERT | Keyword::CREATE)
         );
-        StatementTemplate { text, references, is_typed: !is_change }
+        let is_continuous = located
+            .windows(2)
+            .any(|pair| is_word(pair[0].0, "EMIT") && (is_word(pair[1].0, "CHANGES") || is_word(pair[1].0, "FINAL")));
+        StatementTemplate { text, references, is_typed: !is_change && !is_continuous }
     }
 
     /// Replaces each reference for which `literal` returns a value. Returns `None` if the result is too large.
     pub(super) fn fill(&self, literal: impl Fn(usize) -> Option<String>) -> Option<String> {
-        self.fill_with_lists(literal, |_| None)
+        self.fill_with_lists(literal, |_, _| None)
     }
 
-    /// Works like [`StatementTemplate::fill`], but replaces all of `= ANY($1)` if `list` returns a value.
+    /// Works like [`StatementTemplate::fill`], but replaces all of `= ANY($1)` or `<> ALL($1)` if `list` gives a value.
     fn fill_with_lists(
         &self,
         literal: impl Fn(usize) -> Option<String>,
-        list: impl Fn(usize) -> Option<String>,
+        list: impl Fn(usize, bool) -> Option<String>,
     ) -> Option<String> {
         let (mut output, mut copied) = (String::new(), 0);
         for ParameterReference { number, range, comparison } in &self.references {
-            let whole = comparison.as_ref().and_then(|range| Some((range, list(*number)?)));
+            let whole = comparison.as_ref().and_then(|(range, is_negated)| Some((range, list(*number, *is_negated)?)));
             let Some((range, replacement)) = whole.or_else(|| Some((range, literal(*number)?))) else { continue };
             output.push_str(&self.text[copied..range.start]);
             output.push_str(&replacement);

@@ -20,8 +20,9 @@ use limits::WorkBudget;
 use select::Compiler;
 use sqlparser::ast::{SetExpr, Statement};
 use sqlparser::dialect::PostgreSqlDialect;
+use sqlparser::keywords::Keyword;
 use sqlparser::parser::Parser;
-use sqlparser::tokenizer::Tokenizer;
+use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::atomic::AtomicBool;
@@ -118,11 +119,31 @@ pub struct Query {
     node: PlanNode,
 }
 
+/// Replaces `OPERATOR(pg_catalog.=)` with `=`, because the parser rejects the long form before `ANY` and `ALL`.
+fn unqualify_equality(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
+    let mut output: Vec<TokenWithSpan> = Vec::with_capacity(tokens.len());
+    for token in tokens {
+        output.push(token);
+        if let Some(last) = output.last_chunk::<6>()
+            && let [Token::Word(word), Token::LParen, Token::Word(schema), Token::Period, Token::Eq, Token::RParen] =
+                last.each_ref().map(|token| &token.token)
+            && word.keyword == Keyword::OPERATOR
+            && schema.value == "pg_catalog"
+        {
+            let equals = last[4].clone();
+            output.truncate(output.len() - 6);
+            output.push(equals);
+        }
+    }
+    output
+}
+
 /// Parses Postgres-dialect SQL. Returns `None` if it is valid but not a single query.
 fn parse(text: &str) -> Result<Option<sqlparser::ast::Query>> {
     let tokens = Tokenizer::new(&PostgreSqlDialect {}, text).tokenize_with_location();
     let tokens = tokens.or_else(|error| query_error("42601", error.to_string()))?;
     limits::check_tokens(&tokens)?;
+    let tokens = unqualify_equality(tokens);
     let statements = Parser::new(&PostgreSqlDialect {}).with_tokens_with_locations(tokens).parse_statements();
     let statements = statements.or_else(|error| query_error("42601", error.to_string()))?;
     match <[Statement; 1]>::try_from(statements) {

@@ -276,9 +276,29 @@ fn set_config_changes_a_setting_or_fails() {
 #[test]
 fn untyped_array_parameter_becomes_a_list() {
     let mut connection = new_connection();
-    connection.receive(&encode_message(b'P', b"\0SELECT id=any( $1 ), $1\0\0\0"));
+    connection.receive(&encode_message(b'P', b"\0SELECT id=any( $1 ), id<>ALL($1), $1\0\0\0"));
     connection.receive(&encode_message(b'B', b"\0\0\0\0\0\x01\0\0\0\x05{1,2}\0\0"));
     connection.receive(&encode_message(b'E', b"\0\0\0\0\0"));
-    let expected = "SELECT id IN ('1', '2'), '{1,2}'".to_owned();
+    let expected = "SELECT id IN ('1', '2'), id NOT IN ('1', '2'), '{1,2}'".to_owned();
     assert_eq!(connection.next_request(), Ok(Some(FrontendRequest::Execute(expected))));
+}
+
+#[test]
+fn parameters_are_cast_only_in_queries_that_end() {
+    for (text, expected) in [
+        ("SELECT * FROM t LIMIT $1", "SELECT * FROM t LIMIT CAST(7 AS smallint)"),
+        ("SELECT * FROM t emit changes LIMIT $1", "SELECT * FROM t emit changes LIMIT 7"),
+    ] {
+        let mut connection = new_connection();
+        connection.receive(&encode_message(b'P', &[b"\0", text.as_bytes(), b"\0\0\x01\0\0\0\x15"].concat()));
+        connection.receive(&encode_message(b'B', b"\0\0\0\0\0\x01\0\0\0\x017\0\0"));
+        connection.receive(&encode_message(b'E', b"\0\0\0\0\0"));
+        assert_eq!(connection.next_request(), Ok(Some(FrontendRequest::Execute(expected.to_owned()))));
+    }
+}
+
+#[test]
+fn qualified_equality_works_with_any() {
+    let text = "SELECT n FROM generate_series(1, 3) n WHERE n OPERATOR(pg_catalog.=) ANY (ARRAY[1, 3])";
+    assert_eq!(run_query(text.to_owned()), Ok(2));
 }

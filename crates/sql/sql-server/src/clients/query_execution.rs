@@ -233,11 +233,11 @@ impl PostgresClient {
             }
         }
         self.session.refresh_catalog().await;
-        if !tokens.is_bounded_query() {
+        if !tokens.is_query() && !tokens.is_bounded_query() {
             return insert_parameter_types(&self.session.catalog, tokens, declared.len()).unwrap_or_default();
         }
         let Ok(deadline) = self.session.deadline() else { return Vec::new() };
-        let (text, arrays) = unwrap_array_parameters(&tokens);
+        let (text, arrays) = rewrite_for_inference(&tokens);
         let types = deadline.run(self.session.plan_bounded(&text, deadline)).await.map(|query| query.parameter_types());
         let types = types.unwrap_or_default().into_iter().map(|ty| ty.as_ref().map_or(PgType::TEXT, pg_type_of));
         let is_array = |at: usize| arrays.iter().any(|name| name[1..].parse() == Ok(at + 1));
@@ -245,9 +245,9 @@ impl PostgresClient {
     }
 }
 
-/// Rewrites `x = ANY($1)` to `x = ($1)`, from which the type of the array's elements can be inferred. Returns the new
-/// text and the parameters that are arrays.
-fn unwrap_array_parameters<'a>(tokens: &Tokens<'a>) -> (String, Vec<&'a str>) {
+/// Rewrites a query so that DataFusion can infer its parameters: `x = ANY($1)` becomes `x = ($1)`, and `EMIT` clauses
+/// are removed. Returns the new text and the parameters that are arrays.
+fn rewrite_for_inference<'a>(tokens: &Tokens<'a>) -> (String, Vec<&'a str>) {
     let (all, mut arrays) = (tokens.rest(), Vec::new());
     let (mut text, start) = (tokens.text_of(all).to_owned(), all.first().map_or(0, |first| first.pos));
     for run in all.windows(4) {
@@ -259,6 +259,11 @@ fn unwrap_array_parameters<'a>(tokens: &Tokens<'a>) -> (String, Vec<&'a str>) {
         {
             text.replace_range(word.pos - start..word.pos - start + 3, "   ");
             arrays.push(parameter.text);
+        }
+    }
+    for pair in all.windows(2).filter(|pair| pair[0].is("EMIT") && (pair[1].is("CHANGES") || pair[1].is("FINAL"))) {
+        for word in pair {
+            text.replace_range(word.pos - start..word.pos - start + word.text.len(), &" ".repeat(word.text.len()));
         }
     }
     (text, arrays)
@@ -298,12 +303,14 @@ fn insert_parameter_types(catalog: &Catalog, mut tokens: Tokens<'_>, count: usiz
 
 #[cfg(test)]
 mod tests {
-    use super::{Catalog, PgType, Tokens, insert_parameter_types, unwrap_array_parameters};
+    use super::{Catalog, PgType, Tokens, insert_parameter_types, rewrite_for_inference};
 
     #[test]
-    fn array_parameters_are_unwrapped() {
-        let (text, arrays) = unwrap_array_parameters(&Tokens::new(" SELECT 1 WHERE a = any($2) AND b = $1;"));
+    fn queries_are_rewritten_for_inference() {
+        let (text, arrays) = rewrite_for_inference(&Tokens::new(" SELECT 1 WHERE a = any($2) AND b = $1;"));
         assert_eq!((text.as_str(), arrays), ("SELECT 1 WHERE a =    ($2) AND b = $1", vec!["$2"]));
+        let (text, _) = rewrite_for_inference(&Tokens::new("SELECT a FROM s emit changes LIMIT $1"));
+        assert_eq!(text, "SELECT a FROM s              LIMIT $1");
     }
 
     #[test]
