@@ -11,6 +11,9 @@ use tokio::sync::oneshot;
 /// Maximum size of a response buffered in memory. Larger results are rejected before they are sent.
 const MAX_RESPONSE_BYTES: usize = 256 * 1024 * 1024;
 
+/// `/query-stream` holds back the result of a query that ends until it has this many bytes.
+const MAX_HELD_BYTES: usize = 1 << 20;
+
 /// Format of the rows in the response body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RowOutputFormat {
@@ -43,6 +46,12 @@ type QueryStartSender = oneshot::Sender<Result<(), Error>>;
 pub(super) struct RowResponseWriter {
     output_format: RowOutputFormat,
     types: Vec<Type>,
+    /// The result header, until it is sent.
+    header: Option<Json>,
+    /// Whether rows are held back so that the header can carry the query's warnings. A ksqlDB client takes an object
+    /// after the rows of `/query-stream` for an error.
+    holds_rows: bool,
+    is_continuous: bool,
     buffer: String,
     count: usize,
     sender: BodySender,
@@ -52,8 +61,7 @@ pub(super) struct RowResponseWriter {
 }
 
 impl RowResponseWriter {
-    /// Creates a row writer and the HTTP response whose body the writer fills. The result header is already in the
-    /// writer's buffer.
+    /// Creates a row writer and the HTTP response whose body the writer fills. Only a continuous query has an `id`.
     pub(super) fn new(
         output_format: RowOutputFormat,
         ResultHeader { kind, columns, topics }: &ResultHeader,
@@ -79,12 +87,14 @@ impl RowResponseWriter {
             RowOutputFormat::Statement { .. } => "application/x-ndjson",
             RowOutputFormat::Array | RowOutputFormat::ObjectArray => JSON_CONTENT_TYPE,
         };
-        let (open, close) = if output_format.is_line_based() { ("", "\n") } else { ("[", "") };
         let types = columns.iter().map(|(_, ty)| ty.clone()).collect();
         let rows = RowResponseWriter {
             output_format,
             types,
-            buffer: format!("{open}{head}{close}"),
+            header: Some(head),
+            holds_rows: id.is_none() && matches!(output_format, RowOutputFormat::Lines | RowOutputFormat::Array),
+            is_continuous: id.is_some(),
+            buffer: String::new(),
             count: 0,
             sender,
             on_start: None,
@@ -128,6 +138,7 @@ impl RowResponseWriter {
             self.append_item(&last.to_string());
         }
         self.buffer.push_str(if self.output_format.is_line_based() { "" } else { "]\n" });
+        self.holds_rows = false;
         self.flush().await
     }
 
@@ -159,7 +170,7 @@ impl RowResponseWriter {
     }
 
     /// Returns the item that follows the rows. ksqlDB's formats have one only if there is something to report.
-    fn last_item(&self, mut summary: Json, limit_reached: bool) -> Option<Json> {
+    fn last_item(&mut self, mut summary: Json, limit_reached: bool) -> Option<Json> {
         let has_warnings = summary["warnings"].as_array().is_some_and(|warnings| !warnings.is_empty());
         match self.output_format {
             RowOutputFormat::Statement { .. } => {
@@ -174,7 +185,18 @@ impl RowResponseWriter {
                 Some(summary)
             }
             RowOutputFormat::ObjectArray => limit_reached.then(|| json!({ "finalMessage": "Limit Reached" })),
-            RowOutputFormat::Lines | RowOutputFormat::Array => has_warnings.then_some(summary),
+            // The server logs what a push query skipped.
+            _ if !has_warnings || self.is_continuous => None,
+            RowOutputFormat::Lines | RowOutputFormat::Array => match &mut self.header {
+                Some(header) => {
+                    header["warnings"] = summary["warnings"].take();
+                    None
+                }
+                None => {
+                    summary["message"] = summary["warnings"][0].clone();
+                    Some(summary)
+                }
+            },
         }
     }
 }
@@ -189,6 +211,14 @@ impl RowSink for RowResponseWriter {
     }
 
     async fn flush(&mut self) -> Result<(), Error> {
+        if let Some(header) = &self.header {
+            if self.holds_rows && self.buffer.len() < MAX_HELD_BYTES {
+                return Ok(());
+            }
+            let (open, close) = if self.output_format.is_line_based() { ("", "\n") } else { ("[", "") };
+            self.buffer.insert_str(0, &format!("{open}{header}{close}"));
+            self.header = None;
+        }
         if let Some(on_start) = self.on_start.take() {
             // Ignore a send error. It means that the client has disconnected, which is detected below when the rows are
             // sent.
