@@ -44,6 +44,7 @@ mod schemas;
 mod service_supervision;
 mod share_tools;
 mod sql_front_ends;
+mod sql_scans;
 mod sql_service;
 pub(crate) mod table;
 mod tiered_storage;
@@ -202,7 +203,11 @@ pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
     ),
     ("services_over_their_memory_limit_are_restarted", service_supervision::memory_limit),
     ("sql_postgres_port_runs_every_kind_of_statement", sql_service::postgres_port_runs_statements),
+    ("sql_scans_read_only_committed_and_retained_records", sql_scans::bounded_queries_read_committed_records),
     ("sql_over_http_applies_settings_and_exports", sql_service::http_applies_settings_and_exports),
+    ("sql_queries_stop_when_canceled_or_abandoned", sql_service::queries_stop_when_canceled_or_abandoned),
+    ("sql_queries_report_skipped_records_and_dead_letters", sql_service::skipped_records_are_reported),
+    ("sql_postgres_port_enforces_acls", permissions::postgres_acls_apply),
     ("services_free_the_postgres_sessions_of_dead_clients", service_supervision::postgres_sessions),
     ("services_with_an_invalid_config_fail_startup", service_supervision::invalid_service_configs),
     ("services_authorize_the_callers_host", permissions::host_acls_apply),

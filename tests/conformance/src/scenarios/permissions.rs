@@ -2,9 +2,10 @@
 
 use super::cli_commands::thalweg_binary;
 use conformance::error::{ErrorContext, TestError, ensure};
+use conformance::external_tools;
 use conformance::harness::ScenarioContext;
 use conformance::node::BrokerKind;
-use conformance::process::{CLIENT_DEADLINE, ChildProcess, poll_until, run};
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, poll_until, run, run_unchecked};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::process::Command;
@@ -16,7 +17,7 @@ const ALICE_CREDENTIALS: &str = "alice:ali";
 const CLIENT_HOST: &str = "127.0.0.2";
 const OTHER_HOST: &str = "127.0.0.3";
 
-/// A node with an authorizer, the topics `rides` and `fares`, and all HTTP services.
+/// A node with an authorizer, the topics `rides` and `fares`, all HTTP services and a Postgres port.
 struct Node {
     binary_path: PathBuf,
     process: ChildProcess,
@@ -26,6 +27,7 @@ struct Node {
     proxy: String,
     sql: String,
     console: String,
+    postgres: String,
 }
 
 impl Node {
@@ -34,17 +36,20 @@ impl Node {
             return Err(TestError::Skipped("Apache Kafka has no HTTP services".to_owned()));
         }
         let binary_path = thalweg_binary(context)?;
-        let [registry, proxy, sql, console] = [(); 4].map(|()| format!("127.0.0.1:{}", context.reserve_port()));
+        let [registry, proxy, sql, console, postgres] =
+            [(); 5].map(|()| format!("127.0.0.1:{}", context.reserve_port()));
         let mut command = Command::new(&binary_path);
         command.args(["server", "--data", "data", "--schema-registry", &registry, "--rest-proxy", &proxy]);
         command.args(["--sql", &sql, "--console", &console, "--set", "group.initial.rebalance.delay.ms=0"]);
+        command.args(["--postgres", &postgres]);
         command.args(super::http::user_configs().iter().flat_map(|config| ["--set", config]));
         let process = ChildProcess::start(command.current_dir(&context.dir), &context.path("node.log"))?;
         let bootstrap = process.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
         let login = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config=\
             org.apache.kafka.common.security.plain.PlainLoginModule required username=\"admin\" password=\"a:dmin\";\n";
         std::fs::write(context.path("admin.properties"), login).context("writing the client configuration")?;
-        let node = Node { binary_path, process, bootstrap, dir: context.dir.clone(), registry, proxy, sql, console };
+        let node =
+            Node { binary_path, process, bootstrap, dir: context.dir.clone(), registry, proxy, sql, console, postgres };
         node.run_as_admin("topic create rides fares")?;
         Ok(node)
     }
@@ -140,6 +145,65 @@ pub(super) fn sql_shell_and_console_act_as_user(context: &ScenarioContext<'_>) -
     let listed = node.expect_status(200, (ALICE_CREDENTIALS, CLIENT_HOST), &url, &Value::Null)?;
     ensure(listed.contains("RIDES_S") && !listed.contains("FARES_S"), || format!("the console lists {listed}"))?;
     node.stop_and_check_audit_log(&[])
+}
+
+/// The Postgres port reads and writes with the node's identity, so it must check every path to a topic itself.
+pub(super) fn postgres_acls_apply(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    const DENIED: &str = "ERROR:  42501";
+    let node = Node::start(context)?;
+    let psql = external_tools::psql_binary()?;
+    let config = context.path("admin.properties").display().to_string();
+    let login = ["--bootstrap-server", &node.bootstrap, "--command-config", &config];
+    let user = ["--alter", "--entity-type", "users", "--entity-name", "alice"];
+    let args = [&login[..], &user, &["--add-config", "SCRAM-SHA-256=[password=ali]"]].concat();
+    context.with_shared_jvm(|java| java.run_tool("org.apache.kafka.tools.ConfigCommand", &args))?;
+    for name in ["rides", "fares", "hidden"] {
+        let options = format!("KAFKA_TOPIC='{name}', FORMAT='JSON', PARTITIONS=1");
+        let declare = format!("CREATE TABLE {name}_t (id INT PRIMARY KEY, v STRING) WITH ({options});");
+        node.run_sql(200, ADMIN_CREDENTIALS, &format!("{declare} INSERT INTO {name}_t VALUES (1, '{name} row');"))?;
+    }
+    node.run_as_admin("acl allow alice read --topic rides")?;
+    node.run_as_admin("acl allow alice write --topic fares")?;
+    let run_as_alice = |statement: &str| -> Result<String, TestError> {
+        let mut command = Command::new(&psql);
+        command.args(["-XAt", "-v", "VERBOSITY=verbose", "-c", statement]);
+        command.arg(format!("postgresql://{ALICE_CREDENTIALS}@{}/thalweg", node.postgres));
+        run_unchecked(&mut command, CLIENT_DEADLINE).map(|output| output.stdout_text() + &output.stderr)
+    };
+    let await_output = |statement: &str, expected: &str| {
+        let check = || Ok(run_as_alice(statement)?.contains(expected).then_some(()));
+        poll_until(CLIENT_DEADLINE, || format!("{statement} never returned {expected:?}"), check)
+    };
+    await_output("INSERT INTO fares_t VALUES (2, 'new')", "INSERT 0 1")?;
+    for (statement, expected) in [
+        ("SELECT current_user, v FROM rides_t", "alice|rides row"),
+        ("SELECT v FROM rides_t WHERE id = 1", "rides row"),
+        ("SELECT relname FROM pg_class WHERE relname LIKE '%s_t' ORDER BY 1", "fares_t\nrides_t\n"),
+        ("SELECT count(*) = 0 FROM pg_class WHERE relname = 'hidden_t'", "t\n"),
+        ("SELECT v FROM hidden_t", "ERROR:  42P01"),
+        ("SELECT * FROM hidden", "ERROR:  42P01"),
+        ("SELECT v FROM fares_t", DENIED),
+        ("SELECT v FROM fares_t WHERE id = 1", DENIED),
+        ("SELECT * FROM fares", DENIED),
+        ("SELECT v FROM rides_t WHERE EXISTS (SELECT 1 FROM fares_t)", DENIED),
+        ("EXPLAIN ANALYZE SELECT v FROM fares_t", DENIED),
+        ("SELECT v FROM fares_t EMIT CHANGES LIMIT 1", DENIED),
+        ("PRINT fares FROM BEGINNING LIMIT 1", DENIED),
+        ("DECLARE c CURSOR WITH HOLD FOR SELECT v FROM fares_t", DENIED),
+        ("COPY fares_t TO STDOUT", DENIED),
+        ("COPY fares_t TO STDOUT (FORMAT parquet)", DENIED),
+        ("COPY rides_t TO 'rides.csv'", DENIED),
+        ("INSERT INTO rides_t VALUES (2, 'new')", DENIED),
+        ("CREATE MATERIALIZED VIEW mine AS SELECT * FROM rides_t", DENIED),
+        ("DROP TABLE rides_t", DENIED),
+    ] {
+        let output = run_as_alice(statement)?;
+        ensure(output.starts_with(expected), || format!("{statement}: expected {expected:?}, got {output:?}"))?;
+    }
+    // The node now has a local copy of the table, which must not outlast the permission.
+    node.run_as_admin("acl deny alice read --topic rides")?;
+    await_output("SELECT v FROM rides_t WHERE id = 1", "ERROR")?;
+    node.stop_and_check_audit_log(&[&["User:alice", "READ", "TOPIC:fares"], &["User:alice", "WRITE", "TOPIC:rides"]])
 }
 
 pub(super) fn schema_acls_apply(context: &ScenarioContext<'_>) -> Result<(), TestError> {

@@ -4,15 +4,20 @@ use super::cli_commands::thalweg_binary;
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::node::BrokerKind;
-use conformance::process::{CLIENT_DEADLINE, ChildProcess, run};
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, poll_until, run};
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::path::Path;
 use std::process::Command;
+
+/// A query that runs until it is stopped. With a small memory limit, it has spill files for as long as it runs.
+const ENDLESS_SORT: &str =
+    "SELECT n, repeat('x', 200) || n FROM generate_series(1, 1000000000000) AS g(n) ORDER BY n DESC";
 
 /// Starts a node with an export store in the directory `exports`. Returns it with its HTTP and Postgres addresses. The
 /// stream `t` has three rows and one unreadable record.
-fn start_node(context: &ScenarioContext<'_>) -> Result<(ChildProcess, String, String), TestError> {
+pub(super) fn start_node(context: &ScenarioContext<'_>) -> Result<(ChildProcess, String, String), TestError> {
     if context.harness.target == BrokerKind::Kafka {
         return Err(TestError::Skipped("Apache Kafka has no SQL server".to_owned()));
     }
@@ -23,6 +28,7 @@ fn start_node(context: &ScenarioContext<'_>) -> Result<(ChildProcess, String, St
     let [sql, postgres] = [(); 2].map(|()| format!("127.0.0.1:{}", context.reserve_port()));
     let mut command = Command::new(thalweg_binary(context)?);
     command.args(["server", "--data", "data", "--listen", "127.0.0.1:0", "--sql", &sql, "--postgres", &postgres]);
+    command.args(["--set", "thalweg.sql.state.dir=sql-state"]);
     command.args(["--set", &export, "--set", "group.initial.rebalance.delay.ms=0"]).current_dir(&context.dir);
     let node = ChildProcess::start(&mut command, &context.path("node.log"))?;
     let bootstrap = node.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
@@ -35,20 +41,49 @@ fn start_node(context: &ScenarioContext<'_>) -> Result<(ChildProcess, String, St
     Ok((node, sql, postgres))
 }
 
-fn post(address: &str, body: &Value) -> Result<String, TestError> {
-    let arguments = ["-sS", "-d", &body.to_string(), &format!("http://{address}/statement")];
+pub(super) fn post(address: &str, body: &Value) -> Result<String, TestError> {
+    post_to(&format!("{address}/statement"), body)
+}
+
+fn post_to(url: &str, body: &Value) -> Result<String, TestError> {
+    let arguments = ["-sS", "-d", &body.to_string(), url];
     Ok(run(Command::new("curl").args(arguments), CLIENT_DEADLINE)?.stdout_text())
 }
 
-fn expect_all(statement: &str, response: &str, expected: &[&str]) -> Result<(), TestError> {
+pub(super) fn expect_all(statement: &str, response: &str, expected: &[&str]) -> Result<(), TestError> {
     ensure(expected.iter().all(|part| response.contains(part)), || {
         format!("{statement}: expected {expected:?}, got {response:?}")
     })
 }
 
-/// Sends a message on the Postgres port, and returns the response up to ReadyForQuery as text.
-fn exchange(stream: &mut TcpStream, message: &[u8]) -> Result<String, TestError> {
-    stream.write_all(message).context("sending a message")?;
+/// Starts a Postgres session. Returns it with its cancellation key.
+fn connect(address: &str) -> Result<(TcpStream, Vec<u8>), TestError> {
+    let mut stream = conformance::wire::connect(address)?;
+    stream.write_all(b"\0\0\0\x10\0\x03\0\0user\0a\0\0").context("sending the startup message")?;
+    let mut key = read_through(&mut stream, b'K')?;
+    read_through(&mut stream, b'Z')?;
+    Ok((stream, key.split_off(key.len() - 8)))
+}
+
+fn send_query(stream: &mut TcpStream, statement: &str) -> Result<(), TestError> {
+    let message = [&b"Q"[..], &(statement.len() as u32 + 5).to_be_bytes(), statement.as_bytes(), &[0]].concat();
+    stream.write_all(&message).context("sending a query")
+}
+
+/// Reads the response to a statement, and checks that it contains every expected part.
+fn expect_response(stream: &mut TcpStream, statement: &str, expected: &[&str]) -> Result<(), TestError> {
+    expect_all(statement, &String::from_utf8_lossy(&read_through(stream, b'Z')?), expected)
+}
+
+/// Sends a CancelRequest, and waits until the server has handled it.
+fn cancel(address: &str, key: &[u8]) -> Result<(), TestError> {
+    let mut stream = conformance::wire::connect(address)?;
+    stream.write_all(&[b"\0\0\0\x10\x04\xd2\x16\x2e", key].concat()).context("sending a cancel request")?;
+    stream.read_to_end(&mut Vec::new()).context("waiting for the end of a cancel request").map(drop)
+}
+
+/// Returns the bodies of the next messages, up to and including the first one of type `last`.
+fn read_through(stream: &mut TcpStream, last: u8) -> Result<Vec<u8>, TestError> {
     let mut response = Vec::new();
     loop {
         let mut head = [0; 5];
@@ -56,16 +91,15 @@ fn exchange(stream: &mut TcpStream, message: &[u8]) -> Result<String, TestError>
         let mut body = vec![0; u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize - 4];
         stream.read_exact(&mut body).context("reading a message")?;
         response.extend(body);
-        if head[0] == b'Z' {
-            return Ok(String::from_utf8_lossy(&response).into_owned());
+        if head[0] == last {
+            return Ok(response);
         }
     }
 }
 
 pub(super) fn postgres_port_runs_statements(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let (node, _, postgres) = start_node(context)?;
-    let mut stream = conformance::wire::connect(&postgres)?;
-    exchange(&mut stream, b"\0\0\0\x10\0\x03\0\0user\0a\0\0")?;
+    let (mut stream, _) = connect(&postgres)?;
     let table =
         "CREATE TABLE p (id INT PRIMARY KEY, v STRING) WITH (KAFKA_TOPIC = 'p', FORMAT = 'JSON', PARTITIONS = 1)";
     let cases: [(&str, &[&str]); 18] = [
@@ -92,8 +126,8 @@ pub(super) fn postgres_port_runs_statements(context: &ScenarioContext<'_>) -> Re
         ("SET statement_timeout = 1; SELECT pg_sleep(3600)", &["C57014"]),
     ];
     for (statement, expected) in cases {
-        let message = [&b"Q"[..], &(statement.len() as u32 + 5).to_be_bytes(), statement.as_bytes(), &[0]].concat();
-        expect_all(statement, &exchange(&mut stream, &message)?, expected)?;
+        send_query(&mut stream, statement)?;
+        expect_response(&mut stream, statement, expected)?;
     }
     node.terminate(CLIENT_DEADLINE).map(drop)
 }
@@ -121,5 +155,100 @@ pub(super) fn http_applies_settings_and_exports(context: &ScenarioContext<'_>) -
     ] {
         expect_all(statement, &post(&sql, &json!({ "sql": statement, "properties": properties }))?, &[expected])?;
     }
+    check_query_stream_warnings(&sql)?;
+    node.terminate(CLIENT_DEADLINE).map(drop)
+}
+
+/// Checks that `/query-stream` has a line after its rows only if the result is too large to be held back.
+fn check_query_stream_warnings(sql: &str) -> Result<(), TestError> {
+    for (statement, line_count, expected) in [
+        ("SELECT n FROM t", 4, Some(0)),
+        ("SELECT repeat(k, 600000) FROM t", 5, Some(4)),
+        ("SELECT n FROM t EMIT CHANGES LIMIT 3", 4, None),
+    ] {
+        let response = post_to(&format!("{sql}/query-stream"), &json!({ "sql": statement }))?;
+        let found = (response.lines().count(), response.lines().position(|line| line.contains("1 unreadable record")));
+        ensure(found == (line_count, expected), || format!("{statement}: line count and warning line are {found:?}"))?;
+    }
+    Ok(())
+}
+
+/// Returns whether there is a file under `dir` in a spill directory. Directories can disappear during the search.
+fn has_spill_files(dir: &Path) -> bool {
+    std::fs::read_dir(dir).into_iter().flatten().flatten().any(|entry| {
+        let path = entry.path();
+        if path.is_file() { path.to_string_lossy().contains("/thalweg-spill-") } else { has_spill_files(&path) }
+    })
+}
+
+pub(super) fn queries_stop_when_canceled_or_abandoned(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let (node, sql, postgres) = start_node(context)?;
+    let await_spill_files = |expected: bool, when: &str| {
+        let check = || Ok((has_spill_files(&context.path("sql-state")) == expected).then_some(()));
+        poll_until(CLIENT_DEADLINE, || format!("{when}: expected spill files to exist: {expected}"), check)
+    };
+    let (mut stream, key) = connect(&postgres)?;
+    let waiting = "SELECT n FROM t EMIT CHANGES LIMIT 4";
+    send_query(&mut stream, waiting)?;
+    read_through(&mut stream, b'D')?;
+    cancel(&postgres, &[&key[..7], &[!key[7]]].concat())?;
+    post(&sql, &json!({ "sql": "INSERT INTO t VALUES ('b', 1)" }))?;
+    expect_response(&mut stream, "a cancel request with a wrong key", &["SELECT 4"])?;
+
+    let sort = format!("SET statement_memory_limit = '32MB'; {ENDLESS_SORT}");
+    send_query(&mut stream, &sort)?;
+    await_spill_files(true, "before the cancel request")?;
+    let response = post(&sql, &json!({ "sql": "SELECT COUNT(*) FROM t" }))?;
+    expect_all("a query of another session", &response, &["\n[4]\n"])?;
+    cancel(&postgres, &key)?;
+    expect_response(&mut stream, "a cancel request", &["C57014", "user request"])?;
+    await_spill_files(false, "after the cancel request")?;
+
+    send_query(&mut stream, &sort)?;
+    await_spill_files(true, "before the Postgres client disconnects")?;
+    drop(stream);
+    await_spill_files(false, "after the Postgres client disconnected")?;
+
+    let body = json!({ "sql": ENDLESS_SORT, "properties": { "statement_memory_limit": "32MB" } }).to_string();
+    let mut stream = conformance::wire::connect(&sql)?;
+    write!(stream, "POST /query-stream HTTP/1.1\r\nHost: {sql}\r\nContent-Length: {}\r\n\r\n{body}", body.len())
+        .context("sending a request")?;
+    await_spill_files(true, "before the HTTP client disconnects")?;
+    drop(stream);
+    await_spill_files(false, "after the HTTP client disconnected")?;
+    node.terminate(CLIENT_DEADLINE).map(drop)
+}
+
+pub(super) fn skipped_records_are_reported(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let (node, sql, postgres) = start_node(context)?;
+    let await_response = |statement: &str, expected: &str| {
+        let check = || Ok(Some(post(&sql, &json!({ "sql": statement }))?).filter(|text| text.contains(expected)));
+        poll_until(CLIENT_DEADLINE, || format!("{statement} never returned {expected:?}"), check)
+    };
+    let create = "CREATE TABLE totals AS SELECT k, COUNT(*) AS n FROM t GROUP BY k";
+    expect_all(create, &post(&sql, &json!({ "sql": create }))?, &["\"end\":true"])?;
+    await_response("SELECT * FROM totals", "[\"a\",2]")?;
+    await_response("SHOW QUERIES", "unreadable=1 null_key=1")?;
+    let (mut stream, _) = connect(&postgres)?;
+    send_query(&mut stream, "SHOW QUERIES")?;
+    expect_response(&mut stream, "SHOW QUERIES", &["RUNNING", "unreadable=1 null_key=1"])?;
+
+    let listed = post_to(&format!("{sql}/ksql"), &json!({ "ksql": "SHOW QUERIES" }))?;
+    let listed: Value =
+        serde_json::from_str(&listed).map_err(|error| TestError::Failed(format!("{error}: {listed}")))?;
+    let query = &listed[0]["queries"][0];
+    ensure(query["skippedRecords"]["unreadable"] == 1, || format!("SHOW QUERIES returned {query}"))?;
+    let (id, topic) = (query["id"].as_str().unwrap_or_default(), query["deadLetterTopic"].as_str().unwrap_or_default());
+    let metrics = run(Command::new("curl").args(["-sS", &format!("{sql}/metrics")]), CLIENT_DEADLINE)?.stdout_text();
+    let series = format!("thalweg_sql_skipped_records_total{{query=\"{id}\",reason=\"unreadable\"}} 1\n");
+    expect_all("/metrics", &metrics, &[&series])?;
+
+    let bootstrap = node.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
+    let mut consume = Command::new(thalweg_binary(context)?);
+    consume.args(["consume", topic, "--from", "earliest", "--count", "1", "--output", "json", "-b", &bootstrap]);
+    let record = run(&mut consume, CLIENT_DEADLINE)?.stdout_text();
+    expect_all(topic, &record, &["not JSON", "__streams.errors.offset", "__streams.errors.message"])?;
+    let log = std::fs::read_to_string(context.path("node.log")).context("reading the node's log")?;
+    expect_all("the log", &log, &["the record in t-0 at offset 3", "not valid JSON"])?;
     node.terminate(CLIENT_DEADLINE).map(drop)
 }
