@@ -1,6 +1,7 @@
 //! The limits of a statement on memory, disk space and uninterrupted CPU time.
 
 mod checkpoint;
+mod coalesce;
 mod interrupt;
 mod joins;
 mod memory;

@@ -8,6 +8,7 @@
 //! thread's other tasks to another thread while they run, and check an [`Interrupt`].
 
 use super::Interrupt;
+use super::coalesce::{coalesce, without_coalescing};
 use super::joins::interruptible_join;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::utils::memory::RecordBatchMemoryCounter;
@@ -39,6 +40,9 @@ pub(crate) fn add_checkpoints(
     let transformed = plan.transform_up(|mut input| {
         let checkpoint =
             |input, role| -> Arc<dyn ExecutionPlan> { Arc::new(CheckpointExec { input, role, max_batch_bytes }) };
+        if let Some(input) = without_coalescing(&input)? {
+            return Ok(Transformed::yes(checkpoint(input, Role::Coalesce)));
+        }
         if input.is::<WindowAggExec>() {
             let buffered = checkpoint(Arc::clone(input.children()[0]), Role::ReserveOutput);
             input = replace_children_if_necessary(input, vec![buffered])?;
@@ -65,6 +69,8 @@ enum Role {
     RunBlocking,
     /// Reserves memory for a parent that buffers all batches without reserving any.
     ReserveOutput,
+    /// Combines small batches in place of the input.
+    Coalesce,
 }
 
 #[derive(Debug)]
@@ -114,6 +120,7 @@ impl ExecutionPlan for CheckpointExec {
         let schema = input.schema();
         let input = match self.role {
             Role::Yield => input.boxed(),
+            Role::Coalesce => coalesce(input, context.session_config().batch_size()),
             Role::RunBlocking => {
                 stream::poll_fn(move |task| tokio::task::block_in_place(|| input.poll_next_unpin(task))).boxed()
             }

@@ -16,6 +16,10 @@ use std::sync::Arc;
 /// Maximum number of nodes in the expressions of one operator. Even the longest `IN` list has fewer.
 const MAX_EXPRESSION_NODES: usize = 300_000;
 
+/// Maximum depth of function calls, which include arithmetic operators. DataFusion's analyzer cannot be interrupted, and
+/// its time grows with the cube of this depth.
+const MAX_CALL_DEPTH: usize = 256;
+
 /// Returns a builder for a copy of `template` that checks `interrupt` and the size limit at each step of planning.
 pub(crate) fn limit_planning(template: &SessionState, interrupt: &Interrupt) -> SessionStateBuilder {
     let limit =
@@ -47,12 +51,22 @@ fn count_nodes(expr: &Expr, copies: usize, total: &mut usize) -> Result<TreeNode
     })
 }
 
+/// Fails if `expr` has more than `levels` nested function calls.
+fn check_call_depth(expr: &Expr, levels: usize) -> Result<()> {
+    let Expr::ScalarFunction(call) = expr else { return Ok(()) };
+    let Some(levels) = levels.checked_sub(1) else {
+        return Err(BatchError::too_complex("levels of functions and arithmetic operators", MAX_CALL_DEPTH).into());
+    };
+    call.args.iter().try_for_each(|argument| check_call_depth(argument, levels))
+}
+
 #[derive(Debug)]
 struct ExpressionLimits(Interrupt);
 
 impl ExprPlanner for ExpressionLimits {
     fn plan_binary_op(&self, raw: RawBinaryExpr, _: &DFSchema) -> Result<PlannerResult<RawBinaryExpr>> {
         self.0.check()?;
+        check_call_depth(&raw.left, MAX_CALL_DEPTH)?;
         Ok(PlannerResult::Original(raw))
     }
 
