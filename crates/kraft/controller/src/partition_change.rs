@@ -99,6 +99,11 @@ pub(crate) fn compute_partition_change(
         next.replicas = replicas.all_replicas.into_iter().map(|(node, _)| node).collect();
         (next.adding, next.removing) = (replicas.adding, replicas.removing);
     }
+    // An offline replica stays in the ISR until the sweep reaches this partition. It must not count as in sync here,
+    // because completing the reassignment would drop the online replicas.
+    if !(next.adding.is_empty() && next.removing.is_empty()) && next.isr.iter().any(|node| can_lead(*node)) {
+        next.isr.retain(|node| can_lead(*node));
+    }
     let ends = end_reassignment(&mut next);
     update_elr(partition, &mut next, spec.min_isr, &spec.unclean_shutdown_replicas);
     next.elr.retain(|node| Some(*node) != spec.damaged);

@@ -66,7 +66,7 @@ impl Controller {
         })?;
         let spec = match &requested.replicas {
             Some(target) => self.start_reassignment(partition, &self.check_replicas(target)?, may_change_factor)?,
-            None => cancel_reassignment(partition)?,
+            None => cancel_reassignment(partition, |node| self.can_lead(partition, node))?,
         };
         if let Some((_, record)) =
             self.build_partition_change(topic, partition, spec, |node| self.can_lead(partition, node))
@@ -168,7 +168,10 @@ fn original_replicas(partition: &PartitionRegistration) -> Vec<NodeId> {
 }
 
 /// Builds the change that cancels a reassignment and restores the previous replicas.
-fn cancel_reassignment(partition: &PartitionRegistration) -> Result<PartitionChangeSpec, ApiError> {
+fn cancel_reassignment(
+    partition: &PartitionRegistration,
+    can_lead: impl Fn(NodeId) -> bool,
+) -> Result<PartitionChangeSpec, ApiError> {
     if partition.adding.is_empty() && partition.removing.is_empty() {
         return Err(ApiError::new(ErrorCode::NoReassignmentInProgress, "No partition reassignment is in progress."));
     }
@@ -176,7 +179,9 @@ fn cancel_reassignment(partition: &PartitionRegistration) -> Result<PartitionCha
         original_replicas(partition).into_iter().map(|node| (node, partition.directory_of(node))).collect();
     let is_left = |node: &NodeId| all_replicas.iter().any(|(left, _)| left == node);
     let isr: Vec<NodeId> = partition.isr.iter().copied().filter(is_left).collect();
-    if isr.is_empty() {
+    // An offline replica stays in the ISR until the sweep reaches this partition.
+    let has_online = |nodes: &[NodeId]| nodes.iter().any(|node| can_lead(*node));
+    if isr.is_empty() || (has_online(&partition.isr) && !has_online(&isr)) {
         let reason = "cannot cancel the reassignment: none of the original replicas is in sync";
         return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, reason));
     }

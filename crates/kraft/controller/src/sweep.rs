@@ -12,7 +12,8 @@
 //! sweep of its predecessor.
 //!
 //! Until the sweep reaches a partition, an offline replica stays in its ISR. That is safe, because the replica cannot
-//! be elected, the leader keeps waiting for it, and its broker cannot register again before it has left every ISR.
+//! be elected or complete a reassignment, the leader keeps waiting for it, and its broker cannot register again before
+//! it has left every ISR.
 
 use crate::incarnation::is_thalweg_incarnation;
 use crate::partition_change::PartitionChangeSpec;

@@ -55,6 +55,29 @@ fn failover_elects_all_leaders_before_it_shrinks_other_isrs() {
     assert_eq!(count(&rig, |partition| partition.leader == NodeId(2) && ids(&partition.isr) == [2, 3]), 11);
 }
 
+/// Regression test for a bug found by the simulator: the fenced broker became the partition's only replica.
+#[test]
+fn reassignment_does_not_count_a_fenced_replica_that_is_still_in_the_isr() {
+    for mut rig in [fixture(), elr_fixture()] {
+        rig.apply(rig.controller.fence_broker(NodeId(3)));
+        assert_eq!(ids(&partition(&rig).isr), [1, 2, 3], "the sweep should not have run yet");
+        assert_eq!(reassign(&mut rig, Some(vec![3])), ErrorCode::None);
+        let waiting = partition(&rig);
+        assert_eq!((waiting.leader, ids(&waiting.isr), ids(&waiting.removing)), (NodeId(1), vec![1, 2], vec![1, 2]));
+    }
+}
+
+#[test]
+fn reassignment_is_not_canceled_in_favor_of_a_fenced_replica_that_is_still_in_the_isr() {
+    let mut rig = fixture();
+    assert_eq!(reassign(&mut rig, Some(vec![1])), ErrorCode::None);
+    assert_eq!(reassign(&mut rig, Some(vec![2, 3])), ErrorCode::None);
+    alter_isr(&mut rig, &[(1, 1), (2, 2)], |_| {});
+    rig.apply(rig.controller.fence_broker(NodeId(1)));
+    assert_eq!(ids(&partition(&rig).isr), [1, 2], "the sweep should not have run yet");
+    assert_eq!(reassign(&mut rig, None), ErrorCode::InvalidReplicaAssignment);
+}
+
 #[test]
 fn new_controller_completes_the_failover_of_its_predecessor() {
     for batches in 0..6 {
