@@ -314,7 +314,7 @@ fn replay_wal(dir: &LogDir, clean: bool) -> Result<(), LogError> {
         tracing::info!(dir = %dir_path, block_count, bytes, segments, "recovered records from the write-ahead file");
     }
     for reason in skipped_segments.iter().take(MAX_SKIPPED_SEGMENT_WARNINGS) {
-        tracing::error!(dir = %dir_path, %reason, "could not recover records from the write-ahead file: another process has since written to the log without recovering them");
+        tracing::error!(dir = %dir_path, %reason, "could not recover records from the write-ahead file: the log is damaged, or another process has since written to it");
     }
     if !skipped_segments.is_empty() {
         let file = dir.path().join(partition_log::STALE_WAL_FILE);

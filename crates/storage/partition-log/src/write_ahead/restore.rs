@@ -137,7 +137,8 @@ impl<'d> RestoreTarget<'d> {
                 "batch has invalid base offset {}; the preceding data ends at offset {offset}, byte {at}",
                 found.header.base_offset
             ))),
-            Err(_) if at < position => Ok(BoundaryCheck::Corrupt),
+            // A write beyond the end of the file would leave a hole, which recovery may skip by using the index.
+            Err(_) if at < position && position <= self.len => Ok(BoundaryCheck::Corrupt),
             Ok(_) | Err(_) if at == position => {
                 self.known_boundary = (at, offset);
                 Ok(BoundaryCheck::AtBatchBoundary(offset))

@@ -298,6 +298,24 @@ fn partially_written_block_fails_checksum_and_is_not_replayed() {
     assert_eq!(first_value_after_a_torn_block(false), 0, "negative control");
 }
 
+/// Regression test for a bug found by the simulator. The hole made a damaged log look like the most complete one.
+#[test]
+fn replay_does_not_write_beyond_a_segment_that_ends_inside_a_synced_batch() {
+    let disk = FaultyMemDisk::new(1);
+    let (write_ahead, mut logs) = create_logs_with_wal(&disk, 4);
+    append_to_each_log(&mut logs, 100);
+    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), SyncMethod::WalSynced);
+    while write_ahead.sync_and_retire_region().unwrap() {}
+    append_to_each_log(&mut logs, 100);
+    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), SyncMethod::WalSynced);
+    drop(logs);
+    let segment = Path::new("/d/t-0/00000000000000000000.log");
+    let start = disk.read(segment).unwrap().unwrap()[..30].to_vec();
+    disk.overwrite(segment, &start);
+    assert_eq!(replay(&disk, Path::new("/d")).unwrap().skipped_segments.len(), 1);
+    assert_eq!(disk.read(segment).unwrap().unwrap(), start);
+}
+
 #[test]
 fn replay_does_not_panic_on_arbitrary_bytes() {
     let disk = FaultyMemDisk::new(1);
