@@ -209,10 +209,13 @@ fn is_thread_alive_after(name: &str, deadline: Duration) -> bool {
     false
 }
 
-#[test]
-fn shutdown_is_not_marked_clean_if_a_flush_fails() {
-    let disk = FaultyMemDisk::new(3);
-    format_storage(&disk, &["/d1"]);
+/// Starts a node with threads on a [`SlowFlushDisk`], and creates topic `t`.
+fn start_on_slow_disk(
+    disk: &FaultyMemDisk,
+    partitions: i32,
+    more: &[(&str, &str)],
+) -> (Arc<SlowFlushDisk>, Node, TcpStream) {
+    format_storage(disk, &["/d1"]);
     let slow_disk = Arc::new(SlowFlushDisk {
         inner: disk.clone(),
         state: Mutex::new(FlushState::Idle),
@@ -220,24 +223,62 @@ fn shutdown_is_not_marked_clean_if_a_flush_fails() {
     });
     let shared = Arc::clone(&slow_disk) as Arc<dyn Disk>;
     let environment = NodeEnvironment { disk: shared, network: NetworkMode::Sockets, ..NodeEnvironment::real() };
-    let node = Node::start(node_config(&["/d1"], &[]), environment).expect("the node should start");
+    let node = Node::start(node_config(&["/d1"], more), environment).expect("the node should start");
     let mut stream = TcpStream::connect(node.bound_addr()).expect("connects");
-    let topic =
-        CreatableTopic { name: "t".into(), num_partitions: 5, replication_factor: 1, ..CreatableTopic::default() };
-    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..CreateTopicsRequest::default() };
+    let request = super::create_topic_request("t", partitions);
     assert_eq!(send(&mut stream, 7, &request, |response| response.topics[0].error_code), 0);
+    (slow_disk, node, stream)
+}
+
+/// Produces one record to each partition of topic `t`, and checks that all of them are acknowledged.
+fn produce_to_each_partition(stream: &mut TcpStream, partitions: i32) {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(&NewRecord { value: Some(&[7; 100]), ..NewRecord::default() });
     let records = Records::Bytes(builder.build().into());
-    let partition_data =
-        (0..5).map(|index| PartitionProduceData { index, records: records.clone(), ..Default::default() }).collect();
+    let partition_data = (0..partitions)
+        .map(|index| PartitionProduceData { index, records: records.clone(), ..Default::default() })
+        .collect();
     let data = TopicProduceData { name: "t".into(), partition_data, ..TopicProduceData::default() };
     let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![data], ..ProduceRequest::default() };
-    slow_disk.set_state(FlushState::BlockNextSync);
-    let has_failed = send(&mut stream, 11, &request, |response| {
+    let has_failed = send(stream, 11, &request, |response| {
         response.responses[0].partition_responses.iter().any(|partition| partition.error_code != 0)
     });
-    assert!(!has_failed, "the records should be acknowledged through the write-ahead log");
+    assert!(!has_failed, "the records should be acknowledged");
+}
+
+/// Regression test: the write-ahead file could be freed after a concurrent flush had consumed a segment's write error.
+#[test]
+fn write_ahead_file_sees_the_error_of_a_concurrent_flush() {
+    let no_periodic_flush = [("log.flush.offset.checkpoint.interval.ms", "60000000")];
+    let (slow_disk, node, mut stream) = start_on_slow_disk(&FaultyMemDisk::new(3), 1, &no_periodic_flush);
+    produce_to_each_partition(&mut stream, 1);
+    drop(stream);
+    let manager = &node.broker().replica_manager;
+    let wal = &manager.log_dirs[0].wal;
+    // Leave the node's own flusher nothing to sync, so that only the flush below can block.
+    wal.sync_and_retire_region().expect("the write-ahead file should be freed");
+    slow_disk.set_state(FlushState::BlockNextSync);
+    let (checked, flushed) = std::thread::scope(|scope| {
+        // Unlike `run_flush`, this function does not report its error afterward, which would hide the race.
+        let flush = || partition::flush::flush_logs_for_shutdown(manager, 0);
+        let thread = std::thread::Builder::new().name("flusher-0".to_owned());
+        let flushing = thread.spawn_scoped(scope, flush).expect("the thread should spawn");
+        slow_disk.wait_for(FlushState::Blocked);
+        slow_disk.set_state(FlushState::Failing);
+        // This check is the last step before a region of the write-ahead file is freed.
+        (wal.await_commit_and_check_failure(), flushing.join().expect("the flush should not panic"))
+    });
+    assert!(checked.is_err() && flushed.is_err(), "{checked:?}, {flushed:?}");
+    assert!(node.shutdown().is_err());
+}
+
+#[test]
+fn shutdown_is_not_marked_clean_if_a_flush_fails() {
+    let disk = FaultyMemDisk::new(3);
+    let (slow_disk, node, mut stream) = start_on_slow_disk(&disk, 5, &[]);
+    slow_disk.set_state(FlushState::BlockNextSync);
+    // These records are acknowledged through the write-ahead file.
+    produce_to_each_partition(&mut stream, 5);
     drop(stream);
     slow_disk.wait_for(FlushState::Blocked);
     let stopped = std::thread::scope(|scope| {
