@@ -4,7 +4,7 @@ use super::{
     Arc, Log, LogConfig, LogError, LogOptions, PARTITION_DIR, append_batch, assert_values_match_offsets, log_options,
     new_log, read_values_from, reopen_log, sync_log,
 };
-use crate::{AppendError, Disk, FaultyMemDisk, ReadError};
+use crate::{AppendError, Disk, FaultyMemDisk, LeaderEpochs, ReadError};
 use record::{Batches, ValidBatch};
 use std::path::Path;
 use types::{LeaderEpoch, Offset, Timestamp};
@@ -435,6 +435,28 @@ fn idle_log_holds_no_open_files_after_recovery_or_during_flush() {
     log.release_files();
     let ticket = log.start_flush().unwrap().unwrap();
     assert_eq!(disk.ref_count(), before + 1, "{ticket:?}");
+}
+
+/// Regression test: the interrupted flush discarded its leader epoch checkpoint, and no later flush wrote one.
+#[test]
+fn leader_epochs_are_written_by_the_next_flush_after_a_truncation_during_a_flush() {
+    for is_refused in [false, true] {
+        let disk = FaultyMemDisk::new(1);
+        let mut log = new_log(&disk);
+        append_batch(&mut log, 2, 20);
+        append_batch(&mut log, 2, 20);
+        let ticket = log.start_flush().unwrap().unwrap();
+        log.prepare_truncation(Offset(2));
+        if !is_refused {
+            // This removes no leader epoch, so it does not write the checkpoint itself.
+            log.truncate_to(Offset(2)).unwrap();
+        }
+        log.rename_flushed_files(&ticket).unwrap();
+        log.on_flushed(&ticket).unwrap();
+        log.flush().unwrap();
+        let stored = LeaderEpochs::load(&disk.crash(), Path::new(PARTITION_DIR)).unwrap();
+        assert_eq!(stored.latest(), Some(LeaderEpoch(0)), "refused: {is_refused}");
+    }
 }
 
 /// Creates and closes a log with offsets 0 to 6, then empties the files of its second segment (offsets 2 and 3).
