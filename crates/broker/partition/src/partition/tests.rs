@@ -136,6 +136,28 @@ fn truncation_waits_for_the_repair_of_a_corrupt_batch() {
     assert_eq!(partition.log_end(), Offset(2));
 }
 
+/// Regression test: after a refused truncation, the replica fetcher waited forever for an invalidated commit.
+#[test]
+fn records_become_durable_if_a_truncation_is_prepared_during_their_commit() {
+    let disk = FaultyMemDisk::new(1);
+    disk.create_dir(Path::new("/d")).unwrap();
+    let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
+    let (partition, epoch) = (new_leader_partition(&disk, &committer, 0), LeaderEpoch(1));
+    elect_leader(&partition, 2, epoch.0, (2, 2));
+    let mut builder = BatchBuilder::new(BatchOptions { leader_epoch: epoch, ..BatchOptions::default() });
+    builder.append(&NewRecord { value: Some(b"v"), ..NewRecord::default() });
+    partition.append_as_follower(epoch, &builder.build(), Offset::ZERO, Offset::ZERO, Timestamp(0)).unwrap();
+    let must_wait = || partition.watch_for_sync(&Arc::default(), &mut CommitGroup::default());
+    assert!(must_wait());
+    let mut commit = committer.start_commit().unwrap();
+    // No call to `truncate_to` follows, as when the truncation is refused.
+    partition.prepare_truncation(epoch, (LeaderEpoch(0), Offset::ZERO)).unwrap();
+    commit.sync(&|tickets| commit_pending_syncs(&disk, Path::new("/d"), None, tickets));
+    committer.finish_commit(commit, &|error| panic!("{error}"));
+    assert!(!must_wait(), "no later commit would cover the record");
+    assert_eq!(partition.fetch_position().unwrap().next, Offset(1));
+}
+
 #[test]
 fn records_of_failed_sync_never_become_visible() {
     let disk = FaultyMemDisk::new(1);
