@@ -271,13 +271,33 @@ mod tests {
     use test_util::ManualClock;
     use types::{Offset, SeededRng, TopicPartition};
 
-    #[test]
-    fn partition_is_forgotten_once_the_cleaner_checkpoint_omits_it() {
+    fn new_handle() -> LogDirHandle {
         let (disk, path): (Arc<dyn Disk>, _) = (Arc::new(FaultyMemDisk::new(1)), Path::new("/d"));
         disk.create_dir(path).unwrap();
         let wal = WriteAheadLog::new(Arc::clone(&disk), path, &mut SeededRng::new(1));
         let dir = LogDir::offline_placeholder(disk, path, "cluster", 1);
-        let handle = LogDirHandle::new(dir, Arc::new(ManualClock::default()), wal, 0);
+        LogDirHandle::new(dir, Arc::new(ManualClock::default()), wal, 0)
+    }
+
+    /// Regression test: the purge deleted the delta file, so the other partitions' high watermarks moved back.
+    #[test]
+    fn purging_a_partition_keeps_the_high_watermarks_of_the_delta() {
+        let (handle, name) = (new_handle(), checkpoint_name::HIGH_WATERMARK);
+        let tp = |index: i32| TopicPartition::new("t", index);
+        // A smaller checkpoint would have no delta.
+        let base = || OffsetCheckpoint((0..1_000).map(|index| (tp(index), Offset(3))).collect());
+        handle.store_checkpoint(name, base).unwrap();
+        assert!(handle.store_high_watermark_delta(|| vec![(tp(0), Offset(7))]).unwrap());
+        handle.mark_partition_removed(&tp(1));
+        handle.purge_stale_checkpoints(&tp(1)).unwrap();
+        let stored = OffsetCheckpoint::load(handle.dir.disk().as_ref(), &handle.dir.path().join(name)).unwrap();
+        let offsets = [0, 1, 2].map(|index| stored.0.get(&tp(index)).copied());
+        assert_eq!(offsets, [Some(Offset(7)), None, Some(Offset(3))]);
+    }
+
+    #[test]
+    fn partition_is_forgotten_once_the_cleaner_checkpoint_omits_it() {
+        let handle = new_handle();
         let all = [TopicPartition::new("deleted", 0), TopicPartition::new("kept", 0)];
         handle.mark_partitions_compacted(all.iter());
         let checkpoint = || OffsetCheckpoint([(all[1].clone(), Offset(5))].into());
