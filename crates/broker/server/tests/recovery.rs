@@ -542,6 +542,47 @@ async fn partition_with_corrupt_topic_id_keeps_its_records_until_the_id_is_repai
     assert_eq!(fixture.produce("t", 1, -1), [0]);
 }
 
+/// Regression test: a new topic stayed offline because the log of a deleted topic with its name had failed to open.
+#[tokio::test]
+async fn topic_whose_log_failed_to_open_is_deleted_and_recreated_in_one_metadata_update() {
+    let topic_id = |fixture: &SteppedNodeFixture| {
+        fixture.node.metadata().topics().by_name("t").expect("the topic should exist").id()
+    };
+    // Topics are applied in the order of their IDs, so repeat until the new topic has come before the deleted one.
+    for seed in 0..32 {
+        let disk = FaultyMemDisk::new(1);
+        format_storage(&disk, &["/d1"]);
+        let mut fixture = SteppedNodeFixture::start_seeded(Arc::new(disk.clone()), &["/d1"], 2 * seed);
+        fixture.create_topic("t", 1);
+        let old_id = topic_id(&fixture);
+        drop(fixture);
+        let disk = disk.crash();
+        disk.overwrite(Path::new("/d1/t-0/partition.metadata"), b"corrupt");
+        let mut fixture = SteppedNodeFixture::start_seeded(Arc::new(disk), &["/d1"], 2 * seed + 1);
+        assert_eq!(fixture.produce("t", 1, -1), [STORAGE_ERROR]);
+
+        let topics = vec![DeleteTopicState { name: Some("t".into()), ..DeleteTopicState::default() }];
+        let request = DeleteTopicsRequest { topics, timeout_ms: 60_000, ..DeleteTopicsRequest::default() };
+        let frame =
+            encode_request(DeleteTopicsRequest::KEY, 6, 7, Some("test"), &request).expect("the request should encode");
+        let Reply::Deferred(mut deletion) = fixture.connection.send_frame(&frame[4..]) else {
+            panic!("the response should be deferred")
+        };
+        assert!(deletion.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        let _creation = fixture.start_create_topic("t", 1);
+        while fixture.node.begin_commit(0) {
+            fixture.node.sync_commit(0);
+            fixture.node.finish_commit(0);
+        }
+        fixture.node.publish_metadata();
+        assert_eq!(fixture.offset_ranges("t"), [(0, 0)], "seed {seed}");
+        if topic_id(&fixture) < old_id {
+            return;
+        }
+    }
+    panic!("no seed gave the new topic the lower ID");
+}
+
 /// An executor that records how many workers would run concurrently.
 #[derive(Debug, Default)]
 struct CountingExecutor(Mutex<Vec<usize>>);
