@@ -11,6 +11,7 @@ use metadata::{MetadataImage, PartitionRegistration};
 use protocol::messages::alter_partition_reassignments_request::ReassignablePartition;
 use protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use protocol::messages::partition_change_record::PartitionChangeRecord;
+use protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use protocol::metadata_record::MetadataRecord;
 use types::{ErrorCode, MonotonicTime, NodeId};
 
@@ -224,6 +225,18 @@ fn move_survives_a_restart_of_its_target_but_is_canceled_if_the_target_stays_dea
     assert!(matches!(rig.run(20).changes[..], [BalancerChange::Cancel(_)]));
     assert_eq!(rig.replicas(), [[1], [1]]);
     assert_eq!((rig.balancer.pending_moves(), rig.balancer.pause_reason()), (0, None));
+}
+
+#[test]
+fn unregistering_a_broker_cancels_a_balancing_move_between_other_brokers() {
+    let mut rig = Rig::new(3, &[vec![1], vec![1], vec![3]]);
+    rig.is_replicating = false;
+    assert_eq!(started(&rig.run(5)), [Reason::TopicReplicas]);
+    let request = UnregisterBrokerRequest { broker_id: 3, ..Default::default() };
+    let records = rig.fixture.controller.unregister_broker(&request).unwrap().records;
+    rig.fixture.commit(ControllerResult { records, response: () });
+    assert!(matches!(rig.run(1).changes[..], [BalancerChange::Cancel(_)]));
+    assert_eq!(rig.replicas(), [[1], [1], [3]]);
 }
 
 #[test]
