@@ -133,3 +133,24 @@ async fn execution_reports_an_offline_target_and_keeps_the_throttles_of_others()
     let expected = ["t leader.replication.throttled.replicas=7:2", "2 leader.replication.throttled.rate=1000000"];
     wait_until("only the operator's throttles are left", async || throttle_configs(&cluster) == expected).await;
 }
+
+/// Regression test: the execution tried to set a throttle rate on the unregistered broker, and failed.
+#[tokio::test]
+async fn unregistered_broker_can_be_drained() {
+    let mut cluster = Cluster::start_with("drain-unregistered", 3, 1, &[]);
+    cluster.wait_ready().await;
+    let client = crate::connect_client(&cluster).await;
+    let admin = Admin::new(client.clone());
+    let producer = create_topic(&client, vec![vec![2, 3]]).await;
+    crate::produce(&producer, "t", 0..1).await;
+    cluster.kill(3).await;
+    admin.unregister_broker(3).await.expect("the broker should be unregistered");
+    let broker_count = |node: usize| cluster.running_node(node).broker().context.image().brokers().count();
+    wait_until("both nodes know that broker 3 is unregistered", async || [1, 2].map(broker_count) == [2, 2]).await;
+
+    let load = admin.cluster_load().await.expect("the load should be described");
+    let schedule = Schedule::new(&load, plan_drain(&load, 3).expect("broker 1 should be able to take the replica"));
+    let options = ExecutionOptions { drained: Some(3), ..ExecutionOptions::default() };
+    admin.execute_plan(schedule, &options, std::future::pending(), &|_| ()).await.expect("the plan should complete");
+    wait_until("broker 3 has no replicas", async || replica_counts(&cluster, 1) == [(1, 1), (2, 1)]).await;
+}
