@@ -154,3 +154,29 @@ async fn unregistered_broker_can_be_drained() {
     admin.execute_plan(schedule, &options, std::future::pending(), &|_| ()).await.expect("the plan should complete");
     wait_until("broker 3 has no replicas", async || replica_counts(&cluster, 1) == [(1, 1), (2, 1)]).await;
 }
+
+/// Regression test: the execution set a rate on each broker, which took precedence over the operator's rate.
+#[tokio::test]
+async fn execution_does_not_override_a_cluster_wide_throttle_rate() {
+    let cluster = Cluster::start_with("cluster-wide-throttle", 2, 1, &[]);
+    cluster.wait_ready().await;
+    let client = crate::connect_client(&cluster).await;
+    let admin = Admin::new(client.clone());
+    let producer = create_topic(&client, vec![vec![2]]).await;
+    crate::produce(&producer, "t", 0..1).await;
+    let rate = "leader.replication.throttled.rate";
+    set(&client, &DEFAULTS, rate, "1000000").await;
+    let knows_rate =
+        |node: usize| cluster.running_node(node).broker().context.image().configs(4, "").any(|(name, _)| name == rate);
+    wait_until("both brokers know the rate", async || knows_rate(1) && knows_rate(2)).await;
+
+    let load = admin.cluster_load().await.expect("the load should be described");
+    let schedule = Schedule::new(&load, plan_drain(&load, 2).expect("broker 1 should be able to take the replica"));
+    let (options, lines) = (ExecutionOptions::default(), RefCell::new(String::new()));
+    let report = |line: &str| lines.borrow_mut().push_str(line);
+    admin.execute_plan(schedule, &options, std::future::pending(), &report).await.expect("the plan should complete");
+    let lines = lines.take();
+    for broker in [1, 2] {
+        assert!(lines.contains(&format!("broker {broker} already has {rate}")), "{lines}");
+    }
+}
