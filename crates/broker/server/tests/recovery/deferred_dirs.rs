@@ -65,6 +65,22 @@ async fn newer_metadata_overtakes_the_creation_of_a_large_topic() {
 }
 
 #[tokio::test]
+async fn deferred_small_topic_does_not_wait_for_a_large_one() {
+    let (_, mut fixture) = start_formatted();
+    create(&mut fixture, "t", 9);
+    // One of these topics uses up the metadata update's two directories, so the other is deferred.
+    let mut request = create_topic_request("a", 2);
+    request.topics.extend(create_topic_request("b", 2).topics);
+    assert!(
+        fixture.send_with(7, &request, commit_and_step, |response| response
+            .topics
+            .iter()
+            .all(|topic| topic.error_code == 0))
+    );
+    assert_eq!(["a", "b", "t"].map(|topic| fixture.offset_ranges(topic).len()), [2, 2, 2]);
+}
+
+#[tokio::test]
 async fn large_create_topics_request_waits_for_the_local_logs() {
     let (_, mut fixture) = start_formatted();
     let Reply::Deferred(mut pending) = fixture.start_create_topic("t", 256) else { panic!("no deferred response") };
