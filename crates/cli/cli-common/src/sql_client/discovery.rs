@@ -99,8 +99,12 @@ async fn connect(
     config: ConfigLookup<'_>,
     credentials: Option<&Credentials>,
 ) -> Result<SqlServer, String> {
-    // Only an address of this machine can be bound.
-    let is_broker_local = is_loopback(&broker.host) || UdpSocket::bind((broker.host.as_str(), 0)).is_ok();
+    let is_broker_local = is_local(&broker.host);
+    // Without TLS, anyone on the network can replace the URL. SCRAM would not have revealed the password to them.
+    let uses_tls = client.options().channel.security.as_ref().is_some_and(|security| security.uses_tls());
+    if credentials.is_some() && !uses_tls && !is_broker_local {
+        return Err(format!("broker {} reported {reported_url} without TLS, so the URL cannot be trusted", broker.id));
+    }
     let url = usable_url(reported_url, &broker.host, is_broker_local, credentials.is_some())?;
     let server = SqlServer::new(&url, config, credentials).map_err(Failure::into_message)?;
     let timeout = client.options().api_timeout;
@@ -129,7 +133,9 @@ fn usable_url(
     if is_loopback(host) && !is_broker_local {
         return Err(format!("{url} accepts connections only from {broker_host} itself"));
     }
-    if has_credentials && scheme != "https" && !is_broker_local {
+    // A broker that is reached through a tunnel has a local address, but its SQL server does not.
+    let is_server_local = is_broker_local && is_local(host);
+    if has_credentials && scheme != "https" && !is_server_local {
         return Err(format!("{url} does not use TLS, so your credentials would be sent in cleartext"));
     }
     Ok(url)
@@ -137,6 +143,11 @@ fn usable_url(
 
 fn parse_ip(host: &str) -> Option<IpAddr> {
     host.trim_matches(['[', ']']).parse().ok()
+}
+
+/// Returns whether `host` is this machine. Only an address of this machine can be bound.
+fn is_local(host: &str) -> bool {
+    is_loopback(host) || UdpSocket::bind((host.trim_matches(['[', ']']), 0)).is_ok()
 }
 
 fn is_loopback(host: &str) -> bool {
@@ -160,5 +171,6 @@ mod tests {
         assert!(usable_url("https://localhost:8088", "one", false, true).is_err());
         assert!(usable_url("http://127.0.0.1:8088", "one", false, false).is_err());
         assert!(usable_url("http://0.0.0.0:8088", "one", false, true).is_err());
+        assert!(usable_url("http://192.0.2.1:8088", "localhost", true, true).is_err());
     }
 }

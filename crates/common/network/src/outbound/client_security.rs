@@ -144,6 +144,12 @@ impl ClientSecurity {
         self.0.store(other.0.load_full());
     }
 
+    /// Returns whether connections use TLS.
+    #[must_use]
+    pub fn uses_tls(&self) -> bool {
+        self.0.load().tls.is_some()
+    }
+
     /// Returns the SASL credentials, for logging in to one of the cluster's HTTP services. Returns `None` without SASL.
     ///
     /// # Errors
