@@ -48,7 +48,7 @@ pub(super) fn bounded_queries_read_committed_records(context: &ScenarioContext<'
     let mut input = producer.stdin.take();
     let while_open = (|| {
         input.iter_mut().try_for_each(|input| input.write_all(b"{\"n\":5000}\n")).context("writing a record")?;
-        run(&mut command("consume s -p 1 --from earliest --isolation read_uncommitted --count 1"), CLIENT_DEADLINE)?;
+        run(&mut command("consume s -p 1 --from earliest --isolation read_uncommitted -F -n 1"), CLIENT_DEADLINE)?;
         produce("-p 1 --transaction", "{\"n\":7}\n")?;
         // The open transaction also hides the committed one after it.
         expect("true", "[190,190]")

@@ -16,8 +16,8 @@ use std::sync::Arc;
 /// Maximum number of nodes in the expressions of one operator. Even the longest `IN` list has fewer.
 const MAX_EXPRESSION_NODES: usize = 300_000;
 
-/// Maximum depth of function calls, which include arithmetic operators. DataFusion's analyzer cannot be interrupted, and
-/// its time grows with the cube of this depth.
+/// Maximum depth of function calls, which include arithmetic operators. DataFusion's analyzer cannot be interrupted,
+/// and its time grows with the cube of this depth.
 const MAX_CALL_DEPTH: usize = 256;
 
 /// Returns a builder for a copy of `template` that checks `interrupt` and the size limit at each step of planning.
