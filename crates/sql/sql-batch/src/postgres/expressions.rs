@@ -105,6 +105,7 @@ fn resolve_case(case: Case, schema: &DFSchema) -> Result<Expr> {
         Some(operand) => {
             tests.push(Typed::of(*operand, schema)?);
             let mut tests = comparable(tests)?;
+            tests.iter_mut().for_each(|test| numbers::merge_zeros(test, schema));
             (tests.pop().map(Box::new), tests)
         }
         None => {

@@ -88,6 +88,9 @@ fn adapted(function: &ScalarUDF, args: &[Typed], schema: &DFSchema) -> Result<Op
             let length = Typed::of(function.call(exprs(args.to_vec())), schema)?.arrow_cast(&DataType::Int32);
             return Ok(Some(nullif(length.expr, lit(0_i32))));
         }
+        ("nullif", [a, b]) if a.kind() == Kind::Float || b.kind() == Kind::Float => {
+            return Ok(Some(numbers::float_nullif(exactly(unify(args.to_vec())?)?).expr));
+        }
         ("coalesce" | "greatest" | "least", [_, ..]) | ("nullif" | "nvl", [_, _]) => unify(args.to_vec())?,
         ("abs", [value]) if value.kind().is_number() => args.to_vec(),
         ("concat" | "concat_ws", [_, ..]) => args.iter().cloned().map(output_text).collect::<Result<Vec<_>>>()?,

@@ -4,12 +4,15 @@
 //! be exact is therefore rounded to [`INEXACT_SCALE`] places, half away from zero.
 
 use super::error::{INVALID_TEXT, OUT_OF_RANGE, division_by_zero, sql_error};
-use super::kernel::{Typed, call, map_rows};
+use super::kernel::{Typed, call, checked_cast, map_rows};
 use datafusion::arrow::array::{Array, ArrayRef, AsArray, Decimal128Array, Float64Array};
 use datafusion::arrow::compute::kernels::numeric;
+use datafusion::arrow::compute::nullif;
 use datafusion::arrow::datatypes::{DataType, Decimal128Type, Float64Type, i256};
 use datafusion::arrow::error::ArrowError;
-use datafusion::common::{DataFusionError, Result};
+use datafusion::common::{DFSchema, DataFusionError, Result};
+use datafusion::logical_expr::{ColumnarValue, Expr, ExprSchemable, Operator};
+use datafusion::physical_expr_common::datum::apply_cmp;
 use std::sync::Arc;
 
 /// The number of digits that a decimal can hold.
@@ -125,6 +128,26 @@ pub(super) fn float_function(
             let (a, b) = (first.value(row), last.value(row));
             finite(&owned_name, function(a, b), a, b)
         })
+    })
+}
+
+/// Replaces negative zero with zero if `key` is a float. Arrow sorts and hashes the two as different values.
+pub(super) fn merge_zeros(key: &mut Expr, schema: &DFSchema) {
+    let Some(ty) = key.get_type(schema).ok().filter(DataType::is_floating) else { return };
+    let merged = call("merge_zeros", vec![Typed { expr: std::mem::take(key), ty: ty.clone() }], ty, |args| {
+        let floats = checked_cast(&args[0], &DataType::Float64)?;
+        Ok(Arc::new(floats.as_primitive::<Float64Type>().unary::<_, Float64Type>(|value| value + 0.0)))
+    });
+    *key = merged.expr;
+}
+
+/// Computes `nullif` of two floats of the same type. DataFusion's does not treat negative zero as zero.
+pub(super) fn float_nullif([value, other]: [Typed; 2]) -> Typed {
+    let ty = value.ty.clone();
+    call("nullif", vec![value, other], ty, |args| {
+        let [left, right] = [0, 1].map(|at| ColumnarValue::Array(Arc::clone(&args[at])));
+        let is_equal = apply_cmp(Operator::Eq, &left, &right)?.into_array(args[0].len())?;
+        Ok(nullif(&args[0], is_equal.as_boolean())?)
     })
 }
 

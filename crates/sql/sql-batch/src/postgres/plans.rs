@@ -1,16 +1,20 @@
-//! Corrections of logical plans: set operations, and the order of intervals.
+//! Corrections of logical plans: set operations, and the order of intervals and floats.
 
 use super::datetime::{INTERVAL, interval_length};
 use super::kernel::Typed;
+use super::numbers::merge_zeros;
 use super::operators::exactly;
 use super::types::unify;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode};
-use datafusion::common::{Column, NullEquality, Result};
+use datafusion::common::{Column, DFSchema, NullEquality, Result};
 use datafusion::functions_window::row_number::row_number_udwf;
 use datafusion::logical_expr::expr::WindowFunction;
+use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::planner::{PlannedRelation, RelationPlanner, RelationPlannerContext, RelationPlanning};
-use datafusion::logical_expr::{Distinct, Expr, ExprSchemable, Join, JoinType, LogicalPlan, LogicalPlanBuilder};
+use datafusion::logical_expr::{
+    Aggregate, Distinct, Expr, ExprSchemable, Join, JoinType, LogicalPlan, LogicalPlanBuilder, Window,
+};
 use datafusion::optimizer::AnalyzerRule;
 use datafusion::sql::sqlparser::ast::TableFactor;
 use std::sync::Arc;
@@ -89,7 +93,8 @@ fn rejoin(join: Join, left: LogicalPlan, right: LogicalPlan) -> Result<LogicalPl
         .map(LogicalPlan::Join)
 }
 
-/// Makes `INTERSECT ALL` and `EXCEPT ALL` count duplicates, and sorts intervals by their length.
+/// Makes `INTERSECT ALL` and `EXCEPT ALL` count duplicates, sorts intervals by their length, and makes the two zeros
+/// of a float equal in sort keys.
 #[derive(Debug)]
 pub(super) struct PostgresPlans;
 
@@ -106,13 +111,47 @@ impl AnalyzerRule for PostgresPlans {
                     if key.expr.get_type(sort.input.schema().as_ref()).is_ok_and(|ty| ty == INTERVAL) {
                         key.expr = interval_length(Typed { expr: key.expr.clone(), ty: INTERVAL }).expr;
                     }
+                    merge_zeros(&mut key.expr, sort.input.schema());
                 }
                 Ok(Transformed::yes(LogicalPlan::Sort(sort)))
+            }
+            LogicalPlan::Distinct(Distinct::On(mut distinct)) => {
+                let order = distinct.sort_expr.iter_mut().flatten().map(|key| &mut key.expr);
+                distinct.on_expr.iter_mut().chain(order).for_each(|key| merge_zeros(key, distinct.input.schema()));
+                Ok(Transformed::yes(LogicalPlan::Distinct(Distinct::On(distinct))))
+            }
+            LogicalPlan::Window(Window { ref input, .. }) | LogicalPlan::Aggregate(Aggregate { ref input, .. }) => {
+                let (schema, names) = (Arc::clone(input.schema()), NamePreserver::new(&plan));
+                plan.map_expressions(|expr| {
+                    let name = names.save(&expr);
+                    let merged = expr.transform_up(|call| Ok(merge_zeros_in_call(call, &schema)))?;
+                    Ok(merged.update_data(|expr| name.restore(expr)))
+                })
             }
             other => Ok(Transformed::no(other)),
         })?;
         Ok(corrected.data)
     }
+}
+
+/// Applies [`merge_zeros`] to the keys of a window function or an ordered or distinct aggregate.
+fn merge_zeros_in_call(mut call: Expr, schema: &DFSchema) -> Transformed<Expr> {
+    match &mut call {
+        Expr::WindowFunction(window) => {
+            let order = window.params.order_by.iter_mut().map(|key| &mut key.expr);
+            window.params.partition_by.iter_mut().chain(order).for_each(|key| merge_zeros(key, schema));
+        }
+        Expr::AggregateFunction(aggregate) if aggregate.params.distinct => {
+            let order = aggregate.params.order_by.iter_mut().map(|key| &mut key.expr);
+            aggregate.params.args.iter_mut().chain(order).for_each(|key| merge_zeros(key, schema));
+        }
+        // A single key leaves the order of equal values open.
+        Expr::AggregateFunction(aggregate) if aggregate.params.order_by.len() > 1 => {
+            aggregate.params.order_by.iter_mut().for_each(|key| merge_zeros(&mut key.expr, schema));
+        }
+        _ => return Transformed::no(call),
+    }
+    Transformed::yes(call)
 }
 
 /// Returns whether DataFusion planned this join for `INTERSECT` or `EXCEPT`. Before optimization, only they treat NULLs

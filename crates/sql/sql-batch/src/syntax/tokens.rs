@@ -7,6 +7,7 @@
 //! | `TRANSFORM(a, x => x + n)` | `TRANSFORM(a, 'x => x + n', "N")` |
 //! | `TABLE t` | `SELECT * FROM t` |
 //! | `f(a := 1)` | `f(a => 1)` |
+//! | `ROLLUP ((a + 1) * 2)` | `ROLLUP (((a + 1) * 2))` |
 //! | `FROM s WINDOW TUMBLING (..)` | `FROM s, [tumbling](size_ms)` |
 //! | `JOIN s WITHIN .. ON c` | `JOIN s ON [within](before_ms, after_ms) OR c` |
 //!
@@ -18,6 +19,7 @@ use datafusion::sql::sqlparser::dialect::{Dialect, PostgreSqlDialect};
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer};
 use std::any::TypeId;
+use std::collections::HashMap;
 
 /// The quote style of a marker.
 pub(crate) const MARKER_QUOTE: char = '[';
@@ -117,7 +119,41 @@ pub(super) fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>> {
     if output.windows(2).filter(is_dimension).count() > MAX_DIMENSIONS {
         return Err(BatchError::too_complex("nested subscripts and types", MAX_DIMENSIONS));
     }
-    Ok(output)
+    Ok(enclose_grouping_items(output))
+}
+
+/// Adds parentheses around each item of `ROLLUP` or `CUBE` that continues after a leading pair of them. The parser
+/// would read that pair as a list of columns.
+fn enclose_grouping_items(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
+    let starts_list = |at: usize| at > 0 && is_word(&tokens[at - 1].token, &["ROLLUP", "CUBE"]);
+    // The position of each open parenthesis or bracket, and whether its current item is being enclosed.
+    let mut open: Vec<(usize, bool)> = Vec::new();
+    let mut inserted = HashMap::new();
+    for (at, pair) in tokens.windows(2).enumerate() {
+        if matches!(pair[0].token, Token::Comma | Token::RParen)
+            && open.last_mut().is_some_and(|(_, is_enclosed)| std::mem::take(is_enclosed))
+        {
+            inserted.insert(at, Token::RParen);
+        }
+        if matches!(pair[0].token, Token::LParen | Token::LBracket) {
+            open.push((at, false));
+        } else if matches!(pair[0].token, Token::RParen | Token::RBracket)
+            && let Some((start, _)) = open.pop()
+            && let Some((list, is_enclosed)) = open.last_mut()
+            && starts_list(*list)
+            && (start == *list + 1 || tokens[start - 1].token == Token::Comma)
+            && !matches!(pair[1].token, Token::Comma | Token::RParen)
+        {
+            inserted.insert(start, Token::LParen);
+            *is_enclosed = true;
+        }
+    }
+    let mut output = Vec::with_capacity(tokens.len() + inserted.len());
+    for (at, token) in tokens.into_iter().enumerate() {
+        output.extend(inserted.remove(&at).map(|added| TokenWithSpan::new(added, token.span)));
+        output.push(token);
+    }
+    output
 }
 
 /// Returns the tokens that replace `token` and whatever this function consumes from `input`.

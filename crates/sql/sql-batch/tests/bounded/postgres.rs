@@ -190,6 +190,29 @@ fn correlated_scalar_subquery_returns_at_most_one_row() {
 }
 
 #[test]
+fn negative_zero_equals_zero() {
+    let fixture = fixture();
+    // `z` is 0 in the first two rows, and -0 in the third.
+    let rows = |query: &str| fixture.rows(&format!("WITH v AS (SELECT id, (2 - id) * 0::float8 AS z FROM t) {query}"));
+    assert_eq!(rows("SELECT count(nullif(z, 0)) FROM v"), ["0"]);
+    assert_eq!(rows("SELECT count(CASE z WHEN 0 THEN 1 END), count(DISTINCT z), count(DISTINCT id) FROM v"), ["3|1|3"]);
+    assert_eq!(rows("SELECT DISTINCT ON (z) id FROM v ORDER BY z, id"), ["1"]);
+    assert_eq!(rows("SELECT id FROM v ORDER BY z, id"), ["1", "2", "3"]);
+    assert_eq!(rows("SELECT row_number() OVER (ORDER BY z, id) FROM v ORDER BY id"), ["1", "2", "3"]);
+    assert_eq!(rows("SELECT count(*) OVER (PARTITION BY z) FROM v"), ["3", "3", "3"]);
+    assert_eq!(rows("SELECT string_agg(id::text, '' ORDER BY z, id) FROM v"), ["123"]);
+    assert_eq!(rows("SELECT DISTINCT ON (id > 0) id FROM v ORDER BY id > 0, z, id"), ["1"]);
+}
+
+#[test]
+fn item_of_rollup_can_start_with_a_parenthesis() {
+    let fixture = fixture();
+    let groups = |items: &str| fixture.rows(&format!("SELECT count(*) FROM t GROUP BY ROLLUP ({items})")).len();
+    assert_eq!(groups("(id + 1) * 2"), 4);
+    assert_eq!(groups("(id)::text, (k), (n) = ANY (ARRAY[1, 2])"), 10);
+}
+
+#[test]
 fn row_is_searched_in_a_subquery() {
     assert_eq!(fixture().rows("SELECT id FROM t WHERE (id, k) IN (SELECT id + 1.0, k FROM t)"), ["2"]);
 }
