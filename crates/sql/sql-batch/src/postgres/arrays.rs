@@ -143,10 +143,13 @@ fn compare_rows(is_all: bool, operator: Operator, args: &[ArrayRef]) -> Result<A
     let tests = apply_cmp(operator, &values, &elements)?.into_array(rows.len())?;
     let mut tests = tests.as_boolean().iter();
     let results = lengths().map(|(row, length)| {
-        let result = tests.by_ref().take(length).fold(Some(is_all), |result, test| match (result, test) {
-            (Some(decided), _) | (_, Some(decided)) if decided != is_all => Some(decided),
-            _ => result.and(test),
-        });
+        let mut result = Some(is_all);
+        for test in tests.by_ref().take(length) {
+            result = match (result, test) {
+                (Some(decided), _) | (_, Some(decided)) if decided != is_all => Some(decided),
+                _ => result.and(test),
+            };
+        }
         result.filter(|_| arrays.is_valid(row))
     });
     Ok(Arc::new(results.collect::<BooleanArray>()))
