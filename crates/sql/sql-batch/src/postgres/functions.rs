@@ -8,14 +8,15 @@ use super::operators::{arithmetic, exactly};
 use super::patterns::Template;
 use super::strings::{self, text_literal};
 use super::types::{Kind, TEXT, type_name, unify};
-use datafusion::arrow::array::{AsArray, Int64Array, StringViewArray};
-use datafusion::arrow::datatypes::{DataType, Float64Type};
+use datafusion::arrow::array::{Array, AsArray, Int64Array, IntervalMonthDayNanoArray, StringViewArray};
+use datafusion::arrow::datatypes::{DataType, Float64Type, IntervalMonthDayNanoType};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::functions::core::expr_fn::nullif;
 use datafusion::functions::regex::regexp_match;
 use datafusion::functions::unicode::substr;
 use datafusion::functions_nested::expr_fn::array_element;
 use datafusion::logical_expr::{Expr, ScalarUDF, lit, when};
+use std::sync::Arc;
 
 /// DataFusion's functions that are used as they are. Some are extensions for arrays, maps and structs.
 const UNCHANGED: &str = "array_append array_concat array_element array_has array_prepend array_slice array_to_string \
@@ -91,6 +92,9 @@ fn adapted(function: &ScalarUDF, args: &[Typed], schema: &DFSchema) -> Result<Op
         ("nullif", [a, b]) if a.kind() == Kind::Float || b.kind() == Kind::Float => {
             return Ok(Some(numbers::float_nullif(exactly(unify(args.to_vec())?)?).expr));
         }
+        (name @ ("greatest" | "least"), _) if args.iter().any(|arg| arg.kind() == Kind::Interval) => {
+            return Ok(Some(extreme_interval(name, unify(args.to_vec())?).expr));
+        }
         ("coalesce" | "greatest" | "least", [_, ..]) | ("nullif" | "nvl", [_, _]) => unify(args.to_vec())?,
         ("abs", [value]) if value.kind().is_number() => args.to_vec(),
         ("concat" | "concat_ws", [_, ..]) => args.iter().cloned().map(output_text).collect::<Result<Vec<_>>>()?,
@@ -111,6 +115,21 @@ fn adapted(function: &ScalarUDF, args: &[Typed], schema: &DFSchema) -> Result<Op
         _ => return Ok(None),
     };
     Ok(Some(function.call(exprs(converted))))
+}
+
+/// Computes `greatest` or `least` of intervals by their length. Of equal lengths, the first is chosen.
+fn extreme_interval(name: &str, args: Vec<Typed>) -> Typed {
+    let sign = if name == "greatest" { -1 } else { 1 };
+    call(name, args, INTERVAL, move |args| {
+        let extremes = (0..args[0].len()).map(|row| {
+            let present = args.iter().filter(|arg| arg.is_valid(row));
+            present.map(|arg| arg.as_primitive::<IntervalMonthDayNanoType>().value(row)).min_by_key(|value| {
+                let days = i128::from(value.months) * 30 + i128::from(value.days);
+                sign * (days * i128::from(DAY_US) * 1000 + i128::from(value.nanoseconds))
+            })
+        });
+        Ok(Arc::new(extremes.collect::<IntervalMonthDayNanoArray>()))
+    })
 }
 
 /// Appends the flags of a regular expression function. Only `g` and `i` mean the same in PostgreSQL and DataFusion.

@@ -213,6 +213,12 @@ fn item_of_rollup_can_start_with_a_parenthesis() {
 }
 
 #[test]
+fn greatest_and_least_compare_the_lengths_of_intervals() {
+    let sql = "SELECT greatest(INTERVAL '1 month', NULL, '40 days')::text, least(INTERVAL '25:00', '1 day')::text";
+    assert_eq!(fixture().rows(sql), ["40 days|1 day"]);
+}
+
+#[test]
 fn row_is_searched_in_a_subquery() {
     assert_eq!(fixture().rows("SELECT id FROM t WHERE (id, k) IN (SELECT id + 1.0, k FROM t)"), ["2"]);
 }
