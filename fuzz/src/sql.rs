@@ -10,7 +10,7 @@ use std::sync::atomic::AtomicBool;
 
 /// The memory allowance for a statement's syntax tree and plan, per input byte.
 const MEMORY_PER_INPUT_BYTE: usize = 16 << 10;
-/// The most memory that one query can use within the limits of the Postgres dialect.
+/// The most memory that one query on PostgreSQL's system catalogs can use within its limits.
 const POSTGRES_QUERY: usize = 4 << 30;
 /// The stack size of a service thread in production. The SQL nesting limits are chosen to fit this stack.
 const STACK_BYTES: usize = 8 << 20;

@@ -230,7 +230,7 @@ impl Node {
         self.broker.schemas.get_or_init(|| schemas);
     }
 
-    /// Sets the URL at which clients are told to find the node's SQL server. Only the first call has an effect.
+    /// Sets the URL of the SQL server that this node advertises to clients. Only the first call has an effect.
     pub fn advertise_sql_server(&self, url: String) {
         self.broker.sql_server_url.get_or_init(|| url);
     }

@@ -12,7 +12,7 @@ use supervisor::ClusterAccess;
 
 const SQL_EXECUTABLE_NAME: &str = "thalweg-sql";
 
-/// The launch setting that holds the secret with which a node's console tells the node's SQL server a user's address.
+/// The launch setting with the secret that lets a node's console forward a user's address to the node's SQL server.
 pub const FORWARDING_SECRET_SETTING: &str = "sql.forwarding.secret";
 /// The maximum number of rows that the console sends to the browser.
 pub const CONSOLE_ROWS_MAX: usize = 10_000;

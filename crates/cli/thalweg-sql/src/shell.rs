@@ -18,7 +18,7 @@ use std::io::{self, IsTerminal, Read};
 use std::path::Path;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// The place where statements run.
+/// The session that runs statements, on a SQL server or in this process.
 enum Shell {
     Remote(Box<RemoteSession>),
     Local(Box<LocalSession>),

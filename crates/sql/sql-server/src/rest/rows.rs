@@ -113,7 +113,7 @@ impl RowResponseWriter {
     }
 
     pub(super) fn append_item(&mut self, text: &str) {
-        // End each line at once, so that a client does not wait for the next row to see the end of this one.
+        // End each line immediately, so that a client does not wait for the next row to see the end of this one.
         let (before, after) = if self.output_format.is_line_based() { ("", "\n") } else { (",\n", "") };
         self.buffer.extend([before, text, after]);
     }

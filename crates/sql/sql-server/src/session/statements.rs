@@ -197,7 +197,7 @@ impl Session {
         Ok(Query::continuous(query, self.deadline()?))
     }
 
-    /// Takes the action that the planner asked for.
+    /// Performs the action that the planner returned for a statement.
     async fn complete(&self, outcome: StatementOutcome, tag: String) -> Result<StatementResult, Error> {
         Ok(match outcome {
             StatementOutcome::Done(text) if tag == "DESCRIBE" => {

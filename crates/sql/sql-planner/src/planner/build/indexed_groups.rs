@@ -2,7 +2,7 @@
 //!
 //! These aggregates depend on all values of their group. Keeping the values in the group's state would rewrite all of
 //! them for each record, so a processor in front of the aggregation stores each value as a separate entry, under the
-//! key (window start, group key, aggregate, value). The processor then tells the aggregation only what changed.
+//! key (window start, group key, aggregate, value). The processor then passes only the changes to the aggregation.
 
 use super::changes::{ASCENDING, KeyedRow, Route, RowChange, write_sortable, write_terminated};
 use super::{
