@@ -30,6 +30,11 @@ pub trait StateStore: Send {
 
     /// Returns the offset of the first changelog record not yet in this store.
     fn changelog(&self) -> Offset;
+
+    /// Returns an estimate of the memory that the rows use, in bytes, or 0 if the store does not track it.
+    fn memory_bytes(&self) -> usize {
+        0
+    }
 }
 
 /// Changes of a store.
@@ -46,6 +51,13 @@ pub struct StoreChanges {
 pub struct MemoryStore {
     rows: BTreeMap<Bytes, Bytes>,
     changelog: Offset,
+    /// The sum of [`row_memory_bytes`] over `rows`.
+    memory_bytes: usize,
+}
+
+/// Estimates the memory of a row in a [`MemoryStore`]. The nodes of its tree can be half empty.
+fn row_memory_bytes(key: &[u8], value: &[u8]) -> usize {
+    2 * size_of::<(Bytes, Bytes)>() + key.len() + value.len()
 }
 
 impl StateStore for MemoryStore {
@@ -60,19 +72,27 @@ impl StateStore for MemoryStore {
 
     fn apply(&mut self, changes: StoreChanges, changelog: Offset) {
         for (key, value) in changes.rows.iter() {
-            match value {
+            let old = match value {
                 Some(value) => self.rows.insert(Bytes::from_slice(key), Bytes::from_slice(value)),
                 None => self.rows.remove(key),
             };
+            self.memory_bytes += value.map_or(0, |value| row_memory_bytes(key, value));
+            self.memory_bytes -= old.map_or(0, |old| row_memory_bytes(key, &old));
         }
         if self.rows.first_key_value().is_some_and(|(first, _)| first[..] < changes.deleted_below[..]) {
-            self.rows = self.rows.split_off(&changes.deleted_below[..]);
+            let kept = self.rows.split_off(&changes.deleted_below[..]);
+            let deleted = std::mem::replace(&mut self.rows, kept);
+            self.memory_bytes -= deleted.iter().map(|(key, value)| row_memory_bytes(key, value)).sum::<usize>();
         }
         self.changelog = changelog;
     }
 
     fn changelog(&self) -> Offset {
         self.changelog
+    }
+
+    fn memory_bytes(&self) -> usize {
+        self.memory_bytes
     }
 }
 
@@ -172,6 +192,11 @@ impl TransactionalStore {
         self.changes.rows.memory_bytes()
     }
 
+    /// Returns the memory used by committed rows and uncommitted changes, in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.committed.memory_bytes() + self.uncommitted_bytes()
+    }
+
     pub(crate) fn commit(&mut self, changelog: Offset) {
         let deleted_below = self.changes.deleted_below.clone();
         let changes = std::mem::replace(&mut self.changes, StoreChanges { deleted_below, rows: RowMap::default() });
@@ -234,6 +259,22 @@ mod tests {
         let all: Vec<_> =
             rows.scan(Bound::Unbounded).map(|(key, value)| (key.into_owned(), value.into_owned())).collect();
         assert_eq!(all, map.into_iter().collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn memory_of_replaced_and_deleted_rows_is_released() {
+        let mut rows = TransactionalStore::new(Box::new(MemoryStore::default()));
+        for _ in 0..2 {
+            for key in 0..3 {
+                rows.put(&[key], Some(&[&[0; 1000]]));
+            }
+            rows.commit(Offset(1));
+            assert_eq!(rows.committed.memory_bytes(), 3 * super::row_memory_bytes(&[0], &[0; 1000]));
+        }
+        rows.put(&[2], None);
+        rows.delete_below(&[2]);
+        rows.commit(Offset(2));
+        assert_eq!(rows.committed.memory_bytes(), 0);
     }
 
     #[test]

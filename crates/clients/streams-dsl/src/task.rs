@@ -299,6 +299,13 @@ impl Task {
         self.stores.iter().flatten().map(TransactionalStore::uncommitted_bytes).sum()
     }
 
+    /// Returns the memory used by uncommitted changes and by the stores that [report it](StateStore::memory_bytes), in
+    /// bytes.
+    #[must_use]
+    pub fn state_memory_bytes(&self) -> usize {
+        self.stores.iter().flatten().map(TransactionalStore::memory_bytes).sum()
+    }
+
     /// Emits the cached changes and writes all deferred changelog records. Call this before ending the transaction, and
     /// [`Task::commit`] afterwards.
     ///

@@ -3,23 +3,30 @@
 //! A query over several topics receives records in timestamp order, so a record is held back while another partition
 //! may still deliver an earlier one. This applies up to the end offsets that the topics had when the query started.
 //! Later records are processed as they arrive.
+//!
+//! All buffers are bounded. When one is full, the partition is rewound to the first record that did not fit, and a
+//! partition that is ahead of the others is paused.
+
+mod processor;
 
 use crate::error::Error;
 use client::{Client, Consumer, ConsumerOptions, Isolation, PartitionRecords, Start, TopicMetadata};
+use processor::Processor;
 use record::RecordView;
-use sql_planner::{Headers, LocalQueryRunner, ResultUpdate, SourceRecord, TransientQuery, Value};
+use sql_planner::{Headers, SourceRecord, TransientQuery, Value};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use streams_dsl::PartitionGroup;
 use tokio::time::Duration;
-use types::Timestamp;
 
 /// Number of recent records per partition that are sampled to infer a topic's columns.
 const SAMPLES_PER_PARTITION: i64 = 50;
 
 /// How often a push query with windows checks for idle partitions while no records arrive.
 const WATERMARK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Only committed records are read, because persistent queries write their results in transactions that may be aborted.
+const ISOLATION: Isolation = Isolation::ReadCommitted;
 
 /// Receives the rows of a transient query.
 pub trait RowSink {
@@ -50,34 +57,12 @@ pub struct QueryTimeouts {
     pub push_idle_timeout: Option<Duration>,
 }
 
-/// Read state of one partition.
-struct PartitionReadState {
-    /// The topic's index in the query.
-    topic: usize,
-    partition: i32,
-    /// The partition's end offset when the query started.
-    end: i64,
-    is_at_end: bool,
-    buffered_count: usize,
-}
-
-/// A record that is buffered until it can be processed in timestamp order with the records of other partitions.
-struct BufferedRecord {
-    offset: i64,
-    key: Option<Vec<u8>>,
-    value: Option<Vec<u8>>,
-    headers: Headers,
-}
-
 pub(crate) struct TransientQueryFeed<'a> {
     query: &'a Arc<TransientQuery>,
     consumer: Consumer,
-    local: LocalQueryRunner,
+    /// The index of each partition in `processor`.
     partition_indexes: BTreeMap<(Arc<str>, i32), usize>,
-    partitions: Vec<PartitionReadState>,
-    group: PartitionGroup<usize, BufferedRecord>,
-    merges_by_timestamp: bool,
-    results: Vec<ResultUpdate>,
+    processor: Processor,
 }
 
 fn headers_of(record: &RecordView<'_>) -> Headers {
@@ -128,45 +113,45 @@ impl<'a> TransientQueryFeed<'a> {
         client: &Client,
         query: &'a Arc<TransientQuery>,
         starts_late: bool,
+        memory_limit_bytes: usize,
     ) -> Result<TransientQueryFeed<'a>, Error> {
-        let mut local = LocalQueryRunner::new(query).map_err(Error::other)?;
-        // Read only committed records, because persistent queries write their results in transactions that may be
-        // aborted.
-        let isolation = Isolation::ReadCommitted;
-        let options = ConsumerOptions { isolation, ..ConsumerOptions::default() };
-        let mut consumer = Consumer::new(client.clone(), options);
-        let (mut partition_indexes, mut partitions) = (BTreeMap::new(), Vec::new());
-        let topics = query.topics();
-        for name in &topics {
-            let Some(topic) = local.topic_index(name) else { continue };
-            for partition in client.refresh_topic(name, false).await?.partitions {
-                let partition = partition.partition;
-                let (start, end) = client.offset_range(name, partition, isolation).await?;
-                let start = if starts_late && !query.is_lookup_only(name) { end } else { start };
-                consumer.assign(name, partition, Start::Offset(start)).await?;
-                partition_indexes.insert((Arc::from(name.as_str()), partition), partitions.len());
-                partitions.push(PartitionReadState {
-                    topic,
-                    partition,
-                    end,
-                    is_at_end: start >= end,
-                    buffered_count: 0,
-                });
-            }
-        }
-        let (group, merges_by_timestamp) = (PartitionGroup::default(), topics.len() > 1);
-        let read = partitions.iter().map(|state| (state.topic, state.partition));
-        local.track_event_time(read, crate::time::now_millis);
-        Ok(TransientQueryFeed {
+        let options = ConsumerOptions { isolation: ISOLATION, ..ConsumerOptions::default() };
+        let mut feed = TransientQueryFeed {
             query,
-            consumer,
-            local,
-            partition_indexes,
-            partitions,
-            group,
-            merges_by_timestamp,
-            results: Vec::new(),
-        })
+            consumer: Consumer::new(client.clone(), options),
+            partition_indexes: BTreeMap::new(),
+            processor: Processor::new(query, memory_limit_bytes)?,
+        };
+        for name in query.topics() {
+            let topic = client.refresh_topic(&name, false).await?;
+            feed.assign_new_partitions(client, &topic, starts_late && !query.is_lookup_only(&name)).await?;
+        }
+        let read = feed.processor.partitions.iter().map(|state| (state.topic, state.partition));
+        feed.processor.local.track_event_time(read, crate::time::now_millis);
+        Ok(feed)
+    }
+
+    /// Starts reading the partitions of `metadata` that the query does not read yet.
+    async fn assign_new_partitions(
+        &mut self,
+        client: &Client,
+        metadata: &TopicMetadata,
+        starts_at_end: bool,
+    ) -> Result<(), Error> {
+        let name: &str = &metadata.name;
+        let Some(topic) = self.processor.local.topic_index(name) else { return Ok(()) };
+        for partition in &metadata.partitions {
+            let partition = partition.partition;
+            if self.consumer.position(name, partition).is_some() {
+                continue;
+            }
+            let (start, end) = client.offset_range(name, partition, ISOLATION).await?;
+            let start = if starts_at_end { end } else { start };
+            self.consumer.assign(name, partition, Start::Offset(start)).await?;
+            let index = self.processor.add_partition(topic, partition, start, end);
+            self.partition_indexes.insert((Arc::from(name), partition), index);
+        }
+        Ok(())
     }
 
     /// Runs the query and passes its results to `rows`, until it reaches its `LIMIT` or its idle timeout.
@@ -178,127 +163,109 @@ impl<'a> TransientQueryFeed<'a> {
                 break;
             };
             for records in &polled {
-                self.process_records(records)?;
+                self.accept_records(records)?;
+                if self.processor.results.is_full() && !self.deliver(rows).await? {
+                    return Ok(());
+                }
             }
-            self.process_in_time_order()?;
+            while !self.processor.process_in_time_order()? {
+                if !self.deliver(rows).await? {
+                    return Ok(());
+                }
+            }
+            self.advance_watermark()?;
+            for ((topic, partition), &index) in &self.partition_indexes {
+                self.consumer.set_paused(topic, *partition, self.processor.is_ahead(index));
+            }
             if self.query.skipped() != logged {
                 logged = self.query.skipped();
                 tracing::warn!(topics = ?self.query.topics(), total = %logged, "push query skipped records");
             }
-            emit_results(&mut self.results, rows, limit)?;
             // Deliver rows as soon as they arrive.
-            rows.flush().await?;
+            self.deliver(rows).await?;
         }
-        let found = &mut self.results;
-        self.local.flush(&mut |result| found.push(result)).map_err(Error::other)?;
-        emit_results(&mut self.results, rows, limit)
+        let Processor { local, results, .. } = &mut self.processor;
+        local.flush(&mut |result| results.push(result)).map_err(Error::other)?;
+        self.deliver(rows).await.map(drop)
     }
 
-    fn process_records(&mut self, records: &PartitionRecords) -> Result<(), Error> {
-        let Some(&number) = self.partition_indexes.get(&(records.topic.clone(), records.partition)) else {
+    /// Sends the pending results. Returns false if the query has reached its `LIMIT`.
+    async fn deliver(&mut self, rows: &mut impl RowSink) -> Result<bool, Error> {
+        let limit = self.query.limit().unwrap_or(usize::MAX);
+        for row in self.processor.results.take() {
+            if rows.row_count() < limit {
+                rows.push(&row)?;
+            }
+        }
+        rows.flush().await?;
+        Ok(rows.row_count() < limit)
+    }
+
+    /// Passes fetched records to the processor. Those for which it has no capacity are fetched again later.
+    fn accept_records(&mut self, records: &PartitionRecords) -> Result<(), Error> {
+        let Some(&index) = self.partition_indexes.get(&(records.topic.clone(), records.partition)) else {
             return Ok(());
         };
-        let TransientQueryFeed { local, partitions, group, results, merges_by_timestamp, .. } = self;
-        let state = &mut partitions[number];
-        let mut failed = None;
-        let (no_headers, mut headers) = (Headers::default(), Headers::default());
+        let (mut outcome, mut first_rejected) = (Ok(()), None);
         records.for_each(&mut |record| {
-            if *merges_by_timestamp {
-                state.buffered_count += 1;
-                let (key, value) = (record.key.map(<[u8]>::to_vec), record.value.map(<[u8]>::to_vec));
-                group.add(
-                    number,
-                    record.timestamp,
-                    BufferedRecord { offset: record.offset.0, key, value, headers: headers_of(record) },
-                );
-                return ControlFlow::Continue(());
+            if !self.processor.has_capacity(index) {
+                first_rejected = Some(record.offset.0);
+                return ControlFlow::Break(());
             }
-            let headers = if record.headers().next().is_some() {
-                headers = headers_of(record);
-                &headers
-            } else {
-                &no_headers
-            };
             let event = SourceRecord {
-                partition: state.partition,
+                partition: records.partition,
                 offset: record.offset.0,
                 timestamp: record.timestamp.0,
                 key: record.key,
                 value: record.value,
-                headers,
+                headers: &headers_of(record),
             };
-            match local.process_event(state.topic, &event, &mut |result| results.push(result)) {
-                Ok(()) => ControlFlow::Continue(()),
-                Err(error) => {
-                    failed = Some(error);
-                    ControlFlow::Break(())
-                }
-            }
+            outcome = self.processor.accept(index, &event);
+            if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
-        state.is_at_end |= records.next_offset() >= state.end;
-        failed.map_or(Ok(()), |error| Err(Error::other(error)))
+        if let Some(offset) = first_rejected {
+            self.consumer.rewind(&records.topic, records.partition, offset);
+        }
+        let state = &mut self.processor.partitions[index];
+        state.is_at_end |= first_rejected.unwrap_or(records.next_offset()) >= state.end;
+        outcome
     }
 
     /// Waits for records, and meanwhile closes the windows that only idle partitions keep open. Returns no records if
     /// that produces results first, and `None` if nothing arrives within `timeout`.
     async fn poll(&mut self, mut timeout: Option<Duration>) -> Result<Option<Vec<PartitionRecords>>, Error> {
-        let known_results = self.results.len();
-        while self.local.has_watermark() && timeout.is_none_or(|timeout| timeout > WATERMARK_INTERVAL) {
-            if let Ok(polled) = self.consumer.poll_with_timeout(WATERMARK_INTERVAL).await {
+        loop {
+            let wait = timeout.map_or(WATERMARK_INTERVAL, |timeout| timeout.min(WATERMARK_INTERVAL));
+            if let Ok(polled) = self.consumer.poll_with_timeout(wait).await {
                 return Ok(Some(polled?));
             }
+            timeout = timeout.map(|timeout| timeout - wait);
+            if timeout == Some(Duration::ZERO) {
+                return Ok(None);
+            }
             self.advance_watermark()?;
-            if self.results.len() > known_results {
+            if !self.processor.results.is_empty() {
                 return Ok(Some(Vec::new()));
             }
-            timeout = timeout.map(|timeout| timeout - WATERMARK_INTERVAL);
-        }
-        match timeout {
-            Some(timeout) => Ok(self.consumer.poll_with_timeout(timeout).await.ok().transpose()?),
-            None => Ok(Some(self.consumer.poll().await?)),
         }
     }
 
     /// Closes the windows that all partitions have passed.
     fn advance_watermark(&mut self) -> Result<(), Error> {
-        if !self.local.has_watermark() {
+        let Processor { local, partitions, results, .. } = &mut self.processor;
+        if !local.has_watermark() {
             return Ok(());
         }
         let mut caught_up = std::collections::BTreeSet::new();
-        for ((topic, partition), &number) in &self.partition_indexes {
-            let (state, end) = (&self.partitions[number], self.consumer.end(topic, *partition));
-            if state.is_at_end && state.buffered_count == 0 && self.consumer.position(topic, *partition) >= end {
+        for ((topic, partition), &index) in &self.partition_indexes {
+            let (state, end) = (&partitions[index], self.consumer.end(topic, *partition));
+            // After a rewind, the end offset is unknown until the next fetch.
+            let is_read = end >= Some(0) && self.consumer.position(topic, *partition) >= end;
+            if state.is_at_end && state.buffered_bytes == 0 && is_read {
                 caught_up.insert((state.topic, *partition));
             }
         }
-        let (is_caught_up, found) = (|topic, partition| caught_up.contains(&(topic, partition)), &mut self.results);
-        self.local.advance_watermark(is_caught_up, &mut |result| found.push(result)).map_err(Error::other)
+        let is_caught_up = |topic, partition| caught_up.contains(&(topic, partition));
+        local.advance_watermark(is_caught_up, &mut |result| results.push(result)).map_err(Error::other)
     }
-
-    /// Processes buffered records in timestamp order. Stops early if some partition could still deliver a record that
-    /// is older than the next buffered record.
-    fn process_in_time_order(&mut self) -> Result<(), Error> {
-        while self.partitions.iter().all(|state| state.buffered_count > 0 || state.is_at_end) {
-            let Some((number, Timestamp(timestamp), record)) = self.group.take_next() else { break };
-            let state = &mut self.partitions[number];
-            state.buffered_count -= 1;
-            let BufferedRecord { offset, key, value, headers } = &record;
-            let (partition, key, value) = (state.partition, key.as_deref(), value.as_deref());
-            let event = SourceRecord { partition, offset: *offset, timestamp, key, value, headers };
-            let found = &mut self.results;
-            self.local.process_event(state.topic, &event, &mut |result| found.push(result)).map_err(Error::other)?;
-        }
-        self.advance_watermark()
-    }
-}
-
-fn emit_results(found: &mut Vec<ResultUpdate>, rows: &mut impl RowSink, limit: usize) -> Result<(), Error> {
-    for result in found.drain(..) {
-        if let Some(row) = result.row
-            && rows.row_count() < limit
-        {
-            rows.push(&row.0)?;
-        }
-    }
-    Ok(())
 }

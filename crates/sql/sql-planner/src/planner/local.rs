@@ -173,6 +173,16 @@ impl LocalQueryRunner {
         Ok(())
     }
 
+    /// Returns whether the query's state needs at most `max_bytes` of memory, after freeing replaced and expired rows.
+    pub fn state_fits_in(&mut self, max_bytes: usize) -> bool {
+        let fits = |tasks: &[Task]| tasks.iter().map(Task::state_memory_bytes).sum::<usize>() <= max_bytes;
+        if fits(&self.tasks) {
+            return true;
+        }
+        self.commit();
+        fits(&self.tasks)
+    }
+
     fn commit(&mut self) {
         self.uncommitted_count = 0;
         self.tasks.iter_mut().for_each(|task| task.commit(|_| Offset(0)));

@@ -33,6 +33,7 @@ pub(super) struct ContinuousQuery {
     pub(super) timeouts: QueryTimeouts,
     /// Whether the query reads only the records that arrive after it starts.
     pub(super) starts_late: bool,
+    pub(super) memory_limit_bytes: usize,
 }
 
 fn result_columns(columns: &[(String, Type)]) -> Vec<ResultColumn> {
@@ -150,7 +151,8 @@ fn push_batch(batch: &RecordBatch, rows: &mut impl RowSink) -> Result<(), Error>
 
 impl ContinuousQuery {
     async fn run(&self, rows: &mut impl RowSink) -> Result<Vec<String>, Error> {
-        TransientQueryFeed::new(&self.client, &self.plan, self.starts_late).await?.run(rows, self.timeouts).await?;
+        let feed = TransientQueryFeed::new(&self.client, &self.plan, self.starts_late, self.memory_limit_bytes).await?;
+        feed.run(rows, self.timeouts).await?;
         rows.flush().await?;
         let skipped = self.plan.skipped();
         if skipped == streams_dsl::SkipCounts::default() {

@@ -193,7 +193,8 @@ impl Session {
     pub(super) fn continuous_query(&self, plan: Arc<TransientQuery>, catalog: &Catalog) -> Result<Query, Error> {
         self.require_read(&plan.topics())?;
         let starts_late = catalog.setting_value("auto.offset.reset") == Some("latest");
-        let query = ContinuousQuery { plan, client: self.client.clone(), timeouts: self.timeouts, starts_late };
+        let (client, memory_limit_bytes) = (self.client.clone(), self.memory_limit_bytes()?);
+        let query = ContinuousQuery { plan, client, timeouts: self.timeouts, starts_late, memory_limit_bytes };
         Ok(Query::continuous(query, self.deadline()?))
     }
 
