@@ -17,13 +17,16 @@ use sql_planner::{Headers, SourceRecord, TransientQuery, Value};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use tokio::time::Duration;
+use tokio::time::{Duration, Instant};
 
 /// Number of recent records per partition that are sampled to infer a topic's columns.
 const SAMPLES_PER_PARTITION: i64 = 50;
 
 /// How often a push query with windows checks for idle partitions while no records arrive.
 const WATERMARK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often a push query checks whether partitions were added to its topics.
+const METADATA_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Only committed records are read, because persistent queries write their results in transactions that may be aborted.
 const ISOLATION: Isolation = Isolation::ReadCommitted;
@@ -59,7 +62,9 @@ pub struct QueryTimeouts {
 
 pub(crate) struct TransientQueryFeed<'a> {
     query: &'a Arc<TransientQuery>,
+    client: Client,
     consumer: Consumer,
+    next_metadata_refresh: Instant,
     /// The index of each partition in `processor`.
     partition_indexes: BTreeMap<(Arc<str>, i32), usize>,
     processor: Processor,
@@ -118,13 +123,15 @@ impl<'a> TransientQueryFeed<'a> {
         let options = ConsumerOptions { isolation: ISOLATION, ..ConsumerOptions::default() };
         let mut feed = TransientQueryFeed {
             query,
+            client: client.clone(),
             consumer: Consumer::new(client.clone(), options),
+            next_metadata_refresh: Instant::now() + METADATA_INTERVAL,
             partition_indexes: BTreeMap::new(),
             processor: Processor::new(query, memory_limit_bytes)?,
         };
         for name in query.topics() {
             let topic = client.refresh_topic(&name, false).await?;
-            feed.assign_new_partitions(client, &topic, starts_late && !query.is_lookup_only(&name)).await?;
+            feed.assign_new_partitions(&topic, starts_late && !query.is_lookup_only(&name)).await?;
         }
         let read = feed.processor.partitions.iter().map(|state| (state.topic, state.partition));
         feed.processor.local.track_event_time(read, crate::time::now_millis);
@@ -132,12 +139,7 @@ impl<'a> TransientQueryFeed<'a> {
     }
 
     /// Starts reading the partitions of `metadata` that the query does not read yet.
-    async fn assign_new_partitions(
-        &mut self,
-        client: &Client,
-        metadata: &TopicMetadata,
-        starts_at_end: bool,
-    ) -> Result<(), Error> {
+    async fn assign_new_partitions(&mut self, metadata: &TopicMetadata, starts_at_end: bool) -> Result<(), Error> {
         let name: &str = &metadata.name;
         let Some(topic) = self.processor.local.topic_index(name) else { return Ok(()) };
         for partition in &metadata.partitions {
@@ -145,12 +147,30 @@ impl<'a> TransientQueryFeed<'a> {
             if self.consumer.position(name, partition).is_some() {
                 continue;
             }
-            let (start, end) = client.offset_range(name, partition, ISOLATION).await?;
+            let (start, end) = self.client.offset_range(name, partition, ISOLATION).await?;
             let start = if starts_at_end { end } else { start };
             self.consumer.assign(name, partition, Start::Offset(start)).await?;
             let index = self.processor.add_partition(topic, partition, start, end);
             self.partition_indexes.insert((Arc::from(name), partition), index);
         }
+        Ok(())
+    }
+
+    /// Starts reading the partitions that were added since the last check, from their first records.
+    async fn discover_partitions(&mut self) -> Result<(), Error> {
+        let known_count = self.processor.partitions.len();
+        for name in self.query.topics() {
+            match self.client.refresh_topic(&name, false).await {
+                Ok(topic) => self.assign_new_partitions(&topic, false).await?,
+                // If the topic stays unavailable, fetching from it fails the query.
+                Err(error) => tracing::warn!(topic = %name, %error, "failed to check for new partitions; will retry"),
+            }
+        }
+        let Processor { local, partitions, .. } = &mut self.processor;
+        for state in &partitions[known_count..] {
+            local.track_added_partition(state.topic, state.partition);
+        }
+        self.next_metadata_refresh = Instant::now() + METADATA_INTERVAL;
         Ok(())
     }
 
@@ -235,6 +255,9 @@ impl<'a> TransientQueryFeed<'a> {
     /// that produces results first, and `None` if nothing arrives within `timeout`.
     async fn poll(&mut self, mut timeout: Option<Duration>) -> Result<Option<Vec<PartitionRecords>>, Error> {
         loop {
+            if Instant::now() >= self.next_metadata_refresh {
+                self.discover_partitions().await?;
+            }
             let wait = timeout.map_or(WATERMARK_INTERVAL, |timeout| timeout.min(WATERMARK_INTERVAL));
             if let Ok(polled) = self.consumer.poll_with_timeout(wait).await {
                 return Ok(Some(polled?));

@@ -30,6 +30,19 @@ impl LocalQueryRunner {
         self.event_time = Some(EventTime { clock, partitions, idle: IdlePartitions::default(), windowed_tasks });
     }
 
+    /// Tracks event time for a partition that was added after [`LocalQueryRunner::track_event_time`]. Windows that have
+    /// closed stay closed.
+    pub fn track_added_partition(&mut self, topic: usize, partition: i32) {
+        let is_timed = self.topology.drives_event_time(topic);
+        let Some(time) = self.event_time.as_mut().filter(|_| is_timed) else { return };
+        if time.partitions.len() == 1 {
+            // From now on, windows wait for the watermark. Each task keeps the time that it has reached.
+            time.windowed_tasks = self.topology.windowed_subtopologies();
+            self.tasks.iter_mut().for_each(|task| task.track_event_time(false));
+        }
+        time.partitions.insert((topic, partition), PartitionTime { event_time: -1, is_caught_up: false });
+    }
+
     /// Returns whether windows close only in [`LocalQueryRunner::advance_watermark`]. If so, call that method about
     /// once per second even if no records arrive.
     #[must_use]
@@ -83,8 +96,9 @@ mod tests {
 
     const NOW_MS: i64 = 1_000_000;
 
-    /// Counts events per second, given as partition and timestamp, and returns the counts of the closed windows.
-    fn final_counts(partitions: i32, events: &[(i32, i64)]) -> Vec<Value> {
+    /// Counts events per second, given as partition and timestamp, and returns the counts of the closed windows. A
+    /// partition beyond the first `partitions` is added before its first event.
+    fn final_counts(mut partitions: i32, events: &[(i32, i64)]) -> Vec<Value> {
         let mut catalog = Catalog::new(|| 0);
         let declaration = "CREATE STREAM s (k STRING) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON')";
         catalog.execute(declaration).expect("the stream should be declared");
@@ -98,6 +112,10 @@ mod tests {
         let mut counts = Vec::new();
         let mut found = |update: crate::ResultUpdate| counts.extend(update.row.map(|row| row.0[0].clone()));
         for (offset, &(partition, timestamp)) in (0..).zip(events) {
+            if partition == partitions {
+                runner.track_added_partition(topic, partition);
+                partitions += 1;
+            }
             let value = Some(&br#"{"k":"a"}"#[..]);
             let event = SourceRecord { partition, offset, timestamp, key: None, value, headers: Headers::NONE };
             runner.process_event(topic, &event, &mut found).expect("the event should be processed");
@@ -109,6 +127,12 @@ mod tests {
     #[test]
     fn faster_partition_does_not_close_the_windows_of_a_slower_one() {
         assert_eq!(final_counts(2, &[(0, 100), (0, 5_000), (1, 200), (1, 5_000)]), [Value::BigInt(2)]);
+    }
+
+    #[test]
+    fn added_partition_holds_back_open_windows_and_does_not_reopen_closed_ones() {
+        let events = [(0, 100), (0, 5_000), (1, 200), (0, 9_000), (1, 5_100), (1, 9_000)];
+        assert_eq!(final_counts(1, &events), [Value::BigInt(1), Value::BigInt(2)]);
     }
 
     #[test]
