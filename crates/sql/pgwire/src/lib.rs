@@ -289,14 +289,20 @@ impl Connection {
             return error::query_error("42P03", format!("cursor \"{name}\" already exists"));
         }
         self.check_buffer_limits()?;
-        let bytes = name.len() + rows.iter().flatten().map(Datum::memory_bytes).sum::<usize>();
+        let values = rows.iter().flatten().map(Datum::memory_bytes).sum::<usize>();
+        let bytes = name.len() + size_of_val(rows.as_slice()) + values;
         self.cursors.insert(name.to_owned(), Cursor { columns, rows: rows.into(), bytes, is_held });
         Ok(())
     }
 
+    /// Returns the size of the rows in portals and cursors, in bytes. A cursor counts in full until it is closed.
+    #[must_use]
+    pub fn buffered_row_bytes(&self) -> usize {
+        self.portals.values().map(|portal| portal.bytes).chain(self.cursors.values().map(|one| one.bytes)).sum()
+    }
+
     fn check_buffer_limits(&self) -> Result<(), PgError> {
-        let sizes = self.portals.values().map(|portal| portal.bytes).chain(self.cursors.values().map(|one| one.bytes));
-        if self.cursors.len() >= MAX_STATEMENTS_OR_PORTALS || sizes.sum::<usize>() > MAX_BUFFERED_ROW_BYTES {
+        if self.cursors.len() >= MAX_STATEMENTS_OR_PORTALS || self.buffered_row_bytes() > MAX_BUFFERED_ROW_BYTES {
             return error::query_error("53400", "too many open cursors (limit: 1,000 or 256 MiB of rows); close some");
         }
         Ok(())

@@ -139,8 +139,11 @@ impl Connection {
         // remain. The client then executes the portal again.
         let is_full = portal.rows.len() >= most;
         for row in portal.rows.drain(..most.min(portal.rows.len())) {
-            portal.bytes -= row.len();
+            portal.bytes -= size_of::<Vec<u8>>() + row.capacity();
             self.output.extend_from_slice(&row);
+        }
+        if portal.rows.len() < portal.rows.capacity() / 4 {
+            portal.rows.shrink_to_fit();
         }
         match &portal.tag {
             Some(tag) if !is_full => Writer::write_message(&mut self.output, b'C', |to| to.write_cstring(tag)),

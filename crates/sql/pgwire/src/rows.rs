@@ -41,7 +41,7 @@ impl Connection {
         }
         let mut message = Vec::new();
         write_row(row, columns, &portal.result_formats, &mut message);
-        let length = message.len();
+        let length = size_of::<Vec<u8>>() + message.capacity();
         portal.bytes += length;
         portal.rows.push_back(message);
         length

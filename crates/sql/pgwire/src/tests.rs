@@ -55,8 +55,10 @@ fn extended_query_binds_parameters_and_returns_rows_in_pages() {
     let first = encode_message(b'D', &[0, 1, 0, 0, 0, 4, 0, 0, 0, 1]);
     assert_eq!(*connection.output_buffer(), [first, encode_message(b's', b"")].concat());
     connection.output_buffer().clear();
+    assert!(connection.buffered_row_bytes() > 0);
     connection.receive(&encode_message(b'E', b"p\0\0\0\0\0"));
     assert_eq!(connection.next_request(), Ok(None));
+    assert_eq!(connection.buffered_row_bytes(), 0);
     assert!(connection.output_buffer().ends_with(&encode_message(b'C', b"SELECT 2\0")));
 }
 

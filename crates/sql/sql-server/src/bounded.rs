@@ -9,6 +9,9 @@ use std::path::{Path, PathBuf};
 /// and for buffers that DataFusion does not account for.
 const PROCESS_MEMORY_DIVISOR: usize = 3;
 
+/// The cursors and portals of all Postgres sessions use at most the process's memory divided by this number.
+const CURSOR_MEMORY_DIVISOR: usize = 4;
+
 /// Limits for bounded queries, and the destination of exports.
 #[derive(Clone, Debug)]
 pub struct QueryOptions {
@@ -37,6 +40,8 @@ pub(crate) struct BoundedResources {
     pub(crate) engine: BatchEngine,
     /// The highest memory limit that a statement can have, in bytes.
     pub(crate) statement_memory_bytes: usize,
+    /// The memory limit for the cursors and portals of all Postgres sessions together, in bytes.
+    pub(crate) cursor_memory_bytes: usize,
     pub(crate) export_store: Option<ExportStore>,
 }
 
@@ -68,6 +73,7 @@ impl BoundedResources {
         BoundedResources {
             engine,
             statement_memory_bytes: options.statement_memory_bytes.min(memory_limit_bytes),
+            cursor_memory_bytes: options.process_memory_bytes / CURSOR_MEMORY_DIVISOR,
             export_store,
         }
     }

@@ -10,6 +10,7 @@ mod datums;
 mod login;
 mod output;
 mod query_execution;
+mod row_budget;
 mod session_statements;
 mod system_catalogs;
 
@@ -22,6 +23,7 @@ use login::HandshakeOutcome;
 use network::TlsServer;
 use output::Wire;
 use pgwire::{CancelKey, Catalog, FrontendRequest, Settings};
+use row_budget::{RowBudget, RowReservation};
 use session_statements::{SavedSettings, Transaction};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -53,6 +55,7 @@ struct PostgresServer {
     tls: Option<Arc<TlsServer>>,
     /// The sessions by their cancellation keys.
     sessions: RefCell<BTreeMap<CancelKey, OpenSession>>,
+    row_budget: Rc<RowBudget>,
 }
 
 struct OpenSession {
@@ -70,7 +73,8 @@ pub async fn serve_postgres(
     credentials: Option<Arc<dyn CredentialStore + Send + Sync>>,
     tls: Option<Arc<TlsServer>>,
 ) -> io::Error {
-    let server = Rc::new(PostgresServer { session, credentials, tls, sessions: RefCell::default() });
+    let row_budget = RowBudget::new(session.cursor_memory_bytes());
+    let server = Rc::new(PostgresServer { session, credentials, tls, sessions: RefCell::default(), row_budget });
     listener.accept_loop(move |stream| Rc::clone(&server).serve(stream)).await
 }
 
@@ -117,7 +121,7 @@ impl PostgresServer {
                 let (reader, socket) = tokio::io::split(stream);
                 let client = PostgresClient {
                     session: self.session.clone().for_user(user),
-                    wire: Wire { connection: *connection, socket },
+                    wire: Wire { connection: *connection, socket, reservation: RowReservation::new(&self.row_budget) },
                     catalog: None,
                     settings: Settings::default(),
                     startup_settings: SavedSettings::default(),
@@ -186,8 +190,10 @@ impl PostgresClient {
                     self.wire.connection.send_ready_for_query();
                 }
                 self.wire.flush().await?;
+                self.wire.release_rows();
             }
             self.wire.flush().await?;
+            self.wire.release_rows();
             let connection = &mut self.wire.connection;
             if !pipelined.is_empty() && !connection.is_terminated() {
                 connection.receive(&std::mem::take(&mut pipelined));

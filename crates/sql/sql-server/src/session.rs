@@ -140,6 +140,11 @@ impl Session {
         value.map_or(Ok(max_bytes), |value| settings::parse_memory_limit(value, max_bytes))
     }
 
+    /// Returns the memory limit for the cursors and portals of all Postgres sessions together, in bytes.
+    pub(crate) fn cursor_memory_bytes(&self) -> usize {
+        self.bounded.cursor_memory_bytes
+    }
+
     /// Returns the value of `statement_timeout` or `statement_memory_limit`, as `SHOW` prints it.
     pub(crate) fn limit_value(&self, name: &str) -> String {
         match self.catalog.setting_value(name) {

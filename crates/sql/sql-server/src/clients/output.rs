@@ -1,6 +1,7 @@
 //! Delivers rows to a Postgres client, at the rate at which the client reads them.
 
 use super::datums::batch_to_rows;
+use super::row_budget::RowReservation;
 use crate::error::Error;
 use crate::query_feed::RowSink;
 use crate::session::rows_to_batch;
@@ -16,9 +17,16 @@ const FLUSH_BYTES: usize = 64 << 10;
 pub(super) struct Wire {
     pub(super) connection: Connection,
     pub(super) socket: WriteHalf<ConnectionStream>,
+    /// Covers the rows in the connection's cursors and portals, and those of a cursor that is being declared.
+    pub(super) reservation: RowReservation,
 }
 
 impl Wire {
+    /// Releases the budget of the rows that have been sent or discarded. Call this only between results.
+    pub(super) fn release_rows(&mut self) {
+        self.reservation.resize(self.connection.buffered_row_bytes());
+    }
+
     /// Sends the buffered output. If the future is dropped, the unsent bytes stay buffered, so no message is cut short.
     pub(super) async fn flush(&mut self) -> std::io::Result<()> {
         let output = self.connection.output_buffer();
@@ -80,6 +88,7 @@ impl RowWriter<'_> {
                 let fix = "add LIMIT, or read the result without a cursor or a fetch size";
                 Error::query("53200", format!("the rows of the cursor exceed statement_memory_limit; {fix}"))
             })?;
+            self.wire.reservation.grow(held_bytes)?;
             self.row_count += 1;
             self.wire.flush_if_full().await?;
         }

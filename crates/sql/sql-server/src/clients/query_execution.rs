@@ -98,6 +98,7 @@ impl PostgresClient {
             Rows::Query(query) => (Vec::new(), Some(query)),
         };
         let is_iso_8601 = self.settings.get("intervalstyle") == Some("iso_8601");
+        self.wire.release_rows();
         let bytes_left = self.session.memory_limit_bytes()?;
         let mut writer = RowWriter { wire: &mut self.wire, columns, target, is_iso_8601, bytes_left, row_count: 0 };
         writer.write(ready).await?;
