@@ -30,4 +30,5 @@ pub use encoder::{FileEncoder, FileFormat};
 pub use engine::{BatchEngine, EngineOptions, StatementContext};
 pub use error::BatchError;
 pub use query::{BoundedQuery, ResultColumn, RunningQuery};
+pub use resolve::{DATABASE, VERSION};
 pub use scan::{FetchedBatches, KafkaTopicReader, MemoryTopicReader, PartitionRange, ScanWarnings, TopicReader};

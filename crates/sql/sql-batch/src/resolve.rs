@@ -23,8 +23,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+/// The value of `version()`.
+pub const VERSION: &str = concat!("PostgreSQL 15.0 (Thalweg ", env!("CARGO_PKG_VERSION"), ")");
 /// The name of the only database.
-pub(crate) const DATABASE: &str = "thalweg";
+pub const DATABASE: &str = "thalweg";
 /// The name of the schema that holds all streams and tables.
 pub(crate) const SCHEMA: &str = "public";
 

@@ -250,8 +250,14 @@ impl VisitorMut for Normalizer {
     }
 
     /// Moves the leading names of `t.s[1].f` into its root, and turns later names into subscripts, because DataFusion
-    /// does not accept a dot after a subscript or parenthesis.
+    /// does not accept a dot after a subscript or parenthesis. Also removes `pg_catalog.` from the name of a function.
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<BatchError> {
+        if let Expr::Function(function) = expr
+            && function.name.0.len() == 2
+            && function.name.0[0].as_ident().is_some_and(|schema| schema.value == "pg_catalog")
+        {
+            function.name.0.remove(0);
+        }
         let Expr::CompoundFieldAccess { root, access_chain } = expr else { return ControlFlow::Continue(()) };
         for access in std::mem::take(access_chain) {
             let AccessExpr::Dot(Expr::Identifier(name)) = access else {

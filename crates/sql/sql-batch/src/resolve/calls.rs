@@ -1,8 +1,9 @@
-//! Rewrites the expressions of one query: ksqlDB's aggregates and constructors, `current_user`, and references to
-//! the columns of `USING`.
+//! Rewrites the expressions of one query: ksqlDB's aggregates and constructors, system information functions such as
+//! `current_user`, and references to the columns of `USING`.
 
 use super::scope::Scope;
 use super::template::{expression, placeholders};
+use super::{DATABASE, SCHEMA, VERSION};
 use crate::error::{BatchError, Result};
 use crate::functions::TIME_COLUMNS;
 use crate::syntax::{self, column_name, flow, function_name};
@@ -53,6 +54,14 @@ impl Rewriter<'_> {
     /// Changes `expr` in place, or returns the expression that replaces it.
     fn replacement(&self, expr: &mut Expr) -> Result<Option<Expr>> {
         match expr {
+            // The parser does not know that this function needs no parentheses.
+            Expr::Identifier(name)
+                if name.value == "current_schema"
+                    && name.quote_style.is_none()
+                    && !self.scope.has_column(&name.value) =>
+            {
+                Ok(Some(text_literal(SCHEMA)))
+            }
             Expr::Identifier(name) => Ok(self.scope.merged_column(&name.value).cloned()),
             // Only comparison operators convert a time to milliseconds.
             Expr::Between { expr: value, negated, low, high }
@@ -80,6 +89,7 @@ impl Rewriter<'_> {
                 Some(self.scope.merged_column(name).cloned().unwrap_or_else(|| Expr::Identifier(syntax::quoted(name))))
             }
             "user" | "current_user" | "session_user" => Some(text_literal(self.user)),
+            "current_catalog" => Some(text_literal(DATABASE)),
             _ => None,
         }
     }
@@ -94,6 +104,9 @@ impl Rewriter<'_> {
             ["rowtime", "rowpartition", "rowoffset"].iter().map(|name| self.scope.first_column(name)).collect();
         let not_null = "FILTER (WHERE $1 IS NOT NULL)";
         let text = match (name, arguments.len(), &position) {
+            ("version", 0, _) => format!("'{VERSION}'"),
+            ("current_database", 0, _) => format!("'{DATABASE}'"),
+            ("current_schema", 0, _) => format!("'{SCHEMA}'"),
             ("unix_timestamp", 0, _) => "unix_timestamp(now())".to_owned(),
             ("unix_date", 0, _) => "unix_date(CAST(now() AS DATE))".to_owned(),
             ("collect_list", 1, Some(_)) => "array_agg($1 ORDER BY $3, $4)".to_owned(),

@@ -48,6 +48,17 @@ fn names(fixture: &Fixture, sql: &str) -> Vec<String> {
     output.columns.into_iter().map(|column| column.name).collect()
 }
 
+#[test]
+fn system_information_functions_work_with_other_functions() {
+    let (shop, version) = (shop(), thalweg_sql_batch::VERSION);
+    let sql = "SELECT now() IS NULL AS n, version(), current_database(), current_catalog, current_schema()";
+    assert_eq!(shop.rows(sql), [format!("false|{version}|thalweg|thalweg|public")]);
+    assert_eq!(names(&shop, sql), ["n", "version", "current_database", "current_catalog", "current_schema"]);
+    let sql = "SELECT pg_catalog.version(), current_schema FROM orders WHERE id = 1";
+    assert_eq!(shop.rows(sql), [format!("{version}|public")]);
+    assert_eq!(names(&shop, sql), ["version", "current_schema"]);
+}
+
 fn engine(threads: usize, memory_limit_bytes: usize, spill_dir: &TempDir, max_spill_bytes: u64) -> BatchEngine {
     let spill_dir = Some(spill_dir.to_path_buf());
     BatchEngine::new(EngineOptions { threads, memory_limit_bytes, spill_dir, max_spill_bytes })

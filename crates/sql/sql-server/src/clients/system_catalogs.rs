@@ -114,8 +114,7 @@ impl PostgresClient {
             }
         };
         let relations = self.session.catalog.sources().map(relation).collect();
-        let version = format!("PostgreSQL {} (Thalweg {})", pgwire::SERVER_VERSION, env!("CARGO_PKG_VERSION"));
-        let catalog = Arc::new(Catalog::new(relations, "thalweg", &version));
+        let catalog = Arc::new(Catalog::new(relations, sql_batch::DATABASE, sql_batch::VERSION));
         self.catalog = Some((declared, Arc::clone(&catalog)));
         catalog
     }
@@ -158,6 +157,20 @@ impl PostgresClient {
 #[cfg(test)]
 mod tests {
     use super::{Tokens, mentions_system_names, reads_system_table};
+
+    #[test]
+    fn version_function_agrees_with_the_server_version_setting() {
+        assert!(sql_batch::VERSION.starts_with(&format!("PostgreSQL {} ", pgwire::SERVER_VERSION)));
+    }
+
+    /// A query goes to the session if the evaluator rejects it and it reads no system table.
+    #[test]
+    fn system_functions_with_other_functions_are_left_to_the_session() {
+        let catalog = super::Catalog::new(Vec::new(), sql_batch::DATABASE, sql_batch::VERSION);
+        for text in ["SELECT now(), version()", "SELECT now(), pg_catalog.version(), current_catalog"] {
+            assert!(super::Query::new(text, &catalog).is_err() && !reads_system_table(&Tokens::new(text)), "{text}");
+        }
+    }
 
     #[test]
     fn system_names_are_found_outside_strings() {
