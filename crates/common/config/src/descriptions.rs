@@ -443,7 +443,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("thalweg.sql.postgres.listen", "HOST:PORT for PostgreSQL clients such as psql. Needs `thalweg.sql.listen`. Empty disables it."),
     ("thalweg.sql.spill.max.bytes", "The most disk space that SQL statements can use in `thalweg.sql.state.dir` when they exceed their memory limit."),
     ("thalweg.sql.state.dir", "The directory for the local state of SQL queries, which can be rebuilt from Kafka. Empty means `__cluster_metadata-0/sql` in the metadata log directory."),
-    ("thalweg.sql.statement.memory.max.bytes", "The memory limit of one SQL query that ends. A session can lower it. All such queries together use at most 1/3 of `thalweg.sql.memory.max.bytes`."),
+    ("thalweg.sql.statement.memory.max.bytes", "The memory limit of one SQL bounded query. A session can lower it. All such queries together use at most 1/3 of `thalweg.sql.memory.max.bytes`."),
     ("thalweg.ssl.kernel.enable", "Whether TLS listeners use kernel TLS (kTLS), so that segments are sent with zero copy. A connection is then closed when it would need new keys."),
     ("thalweg.stray.replica.retention.ms", "How long a stray replica is kept if the metadata neither assigns it to this node nor proves that it is obsolete. -1 keeps it forever."),
     ("thalweg.threads", "The number of event loops that serve connections. 0 means one per core."),
