@@ -33,6 +33,7 @@ const LOGGERS: &[&str] = &[
     "thalweg_schema_registry",
     "thalweg_server",
     "thalweg_sql",
+    "thalweg_sql_batch",
     "thalweg_sql_server",
     "thalweg_streams",
     "thalweg_supervisor",

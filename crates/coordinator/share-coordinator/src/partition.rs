@@ -162,6 +162,9 @@ pub struct SharePartition {
     next: i64,
     ranges: BTreeMap<i64, InFlightRange>,
     write_count: u64,
+    /// Whether records have been archived or skipped without a confirmed write, so that a new leader may deliver
+    /// records below `start`.
+    has_unpersisted_archives: bool,
     /// No acquisition lock expires before this time. The earliest actual expiry may be later.
     next_lock_expiry: Option<MonotonicTime>,
 }
@@ -176,8 +179,14 @@ impl SharePartition {
     pub fn new(start: i64, batches: &[StateBatch]) -> Result<Self, String> {
         let offsets = batches.iter().map(|batch| batch.last_offset).chain([start]);
         crate::check_offsets(offsets).map_err(|error| error.message.into_owned())?;
-        let mut partition =
-            Self { start, next: start, ranges: BTreeMap::new(), write_count: 0, next_lock_expiry: None };
+        let mut partition = Self {
+            start,
+            next: start,
+            ranges: BTreeMap::new(),
+            write_count: 0,
+            has_unpersisted_archives: false,
+            next_lock_expiry: None,
+        };
         for batch in batches {
             let StateBatch { first_offset, last_offset, state, count } = *batch;
             let outcome = DeliveryState::from_code(state)
@@ -235,6 +244,7 @@ impl SharePartition {
         if log_start <= self.start {
             return;
         }
+        self.has_unpersisted_archives = true;
         self.split_range_at(log_start);
         self.ranges = self.ranges.split_off(&log_start);
         self.start = log_start;

@@ -94,9 +94,9 @@ impl SharePartition {
             }
         }
         let AckChanges { batches, dead_letters, .. } = deciding;
-        // The start offset can advance in memory before it is persisted, as after the log start offset has moved. A new
-        // leader would redeliver the records below it, so their acknowledgement waits for a write of the start offset.
-        let needs_write = !batches.is_empty() || all.iter().any(|one| one.first_offset < start);
+        // If a new leader could redeliver records below the start offset, acknowledging them persists that offset.
+        let is_late = all.iter().any(|one| one.first_offset < start);
+        let needs_write = !batches.is_empty() || (is_late && self.has_unpersisted_archives);
         Ok(needs_write.then(|| self.next_state_write(batches, dead_letters)))
     }
 
@@ -227,6 +227,7 @@ impl SharePartition {
                     }
                 };
                 is_free |= run.is_available();
+                self.has_unpersisted_archives |= !is_written && run.count >= limits.max_deliveries;
             }
         }
         self.next_lock_expiry = earliest_expiry;
@@ -265,6 +266,7 @@ impl SharePartition {
             }
             let outcome = state_after_release(count, limits);
             *state = RangeState::Is(outcome);
+            self.has_unpersisted_archives |= outcome != DeliveryState::Available;
             batches.push(StateBatch { first_offset, last_offset, state: outcome.code(), count });
             if outcome == DeliveryState::Archiving {
                 dead.push(DeadLetterRange { first_offset, last_offset, count, is_rejected: false });

@@ -159,6 +159,7 @@ impl SharePartition {
         if to <= from {
             return;
         }
+        self.has_unpersisted_archives = true;
         if self.ranges.is_empty() {
             self.start = to;
             self.next = to;
