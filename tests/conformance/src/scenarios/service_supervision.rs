@@ -149,10 +149,18 @@ pub(super) fn memory_limit(context: &ScenarioContext<'_>) -> Result<(), TestErro
     run(&mut node.build_command("topic create wide"), CLIENT_DEADLINE)?;
     run(node.build_command("produce wide").arg(context.path("rows")), CLIENT_DEADLINE)?;
     node.await_service_up("sql", 0)?;
-    // The state of a continuous query is not subject to the memory limit of a statement.
-    let query = r#"{"ksql": "SELECT k, COUNT(*) AS n FROM wide GROUP BY k EMIT CHANGES LIMIT 2000;"}"#;
-    let curl = ["-sS", "-o", "/dev/null", "-d", query, &format!("http://{}/query", node.sql)];
-    run_unchecked(Command::new("curl").args(curl), CLIENT_DEADLINE)?;
+    let send = |statement: &str| {
+        let (body, url) = (format!(r#"{{"ksql": "{statement};"}}"#), format!("http://{}/query", node.sql));
+        let mut curl = Command::new("curl");
+        run_unchecked(curl.args(["-sS", "-d", &body, &url, "-o"]).arg(context.path("response")), CLIENT_DEADLINE)
+    };
+    // A query whose state is too large fails without a restart.
+    send("SELECT k, COUNT(*) AS n FROM wide GROUP BY k EMIT CHANGES LIMIT 2000")?;
+    let response = std::fs::read_to_string(context.path("response")).context("response")?;
+    ensure(response.contains("exceeds statement_memory_limit"), || "the push query exceeded no limit".to_owned())?;
+    node.await_service_up("sql", 0)?;
+    // The values that an expression computes for one batch are not subject to the memory limit of a statement.
+    send(&format!("SELECT max(length(concat({}))) FROM wide", ["k"; 200].join(", ")))?;
     let (_, report) = node.await_service_up("sql", 1)?;
     ensure(report.ends_with("last exit: memory limit exceeded"), || report.clone())?;
     node.await_service_up("services", 0)?;
