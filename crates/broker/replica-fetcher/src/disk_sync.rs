@@ -17,11 +17,11 @@ use types::NodeId;
 
 /// How long the fetcher waits for a disk sync before checking again whether the disk has failed.
 const COMMIT_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The number of bytes that a catching-up follower may append before it must wait for them to be synced. The limit is
-/// high because the network is idle during each wait.
+/// The maximum number of bytes that a catching-up follower has appended but not synced, unless a single response is
+/// larger. The limit is high because the network is idle during each wait.
 const MAX_UNSYNCED_BYTES: usize = 12 << 20;
-/// The limit that applies instead of `MAX_UNSYNCED_BYTES` while requests on this node are waiting for a disk sync. It
-/// is lower because those requests cannot complete until the follower's records have been synced too.
+/// While requests on this node are waiting for a disk sync, a follower with more unsynced bytes than this appends no
+/// more. Those requests cannot complete until the follower's records have been synced too.
 const MAX_UNSYNCED_BYTES_UNDER_LOAD: usize = 3 << 20;
 
 /// Which threads may sync replicated records.
@@ -64,13 +64,14 @@ impl FetcherCommitState {
     }
 }
 
-/// Returns whether a fetcher must wait for a sync before it appends more. `unsynced_bytes` is the amount appended since
-/// its last wait.
+/// Returns whether a fetcher must wait for a sync before it appends a response of up to `response_bytes`.
+/// `unsynced_bytes` is the amount appended since its last wait.
 pub(super) fn exceeds_unsynced_limit<'a>(
     unsynced_bytes: usize,
+    response_bytes: usize,
     mut committers: impl Iterator<Item = &'a Committer>,
 ) -> bool {
-    unsynced_bytes > MAX_UNSYNCED_BYTES
+    (unsynced_bytes > 0 && unsynced_bytes + response_bytes > MAX_UNSYNCED_BYTES)
         || (unsynced_bytes > MAX_UNSYNCED_BYTES_UNDER_LOAD && committers.any(Committer::has_waiters))
 }
 
@@ -132,10 +133,17 @@ mod tests {
     #[test]
     fn catching_up_follower_syncs_sooner_when_requests_are_waiting() {
         let committer = Committer::new(Arc::new(ManualClock::default()));
-        let waits = || [3, 4, 13].map(|mebibytes| exceeds_unsynced_limit(mebibytes << 20, [&committer].into_iter()));
+        let waits = || [3, 4, 13].map(|mebibytes| exceeds_unsynced_limit(mebibytes << 20, 0, [&committer].into_iter()));
         committer.enqueue_background(Arc::new(NoopCommitHooks));
         assert_eq!(waits(), [false, false, true]);
         committer.enqueue(Arc::new(NoopCommitHooks));
         assert_eq!(waits(), [false, true, true]);
+    }
+
+    #[test]
+    fn unsynced_limit_includes_the_response_in_flight() {
+        let waits =
+            |unsynced: usize, response: usize| exceeds_unsynced_limit(unsynced << 20, response << 20, [].iter());
+        assert_eq!([waits(4, 8), waits(6, 8), waits(0, 16)], [false, true, false]);
     }
 }

@@ -390,6 +390,7 @@ impl Fetcher {
         }
         if disk_sync::exceeds_unsynced_limit(
             self.unsynced_bytes,
+            self.response_limit.bytes().min(self.partition_bytes_max.saturating_mul(self.partitions.len())),
             self.deps.replica_manager.log_dirs.iter().map(|dir| &*dir.committer),
         ) {
             self.wait_for_background_commits(to_fetch).await;
