@@ -15,7 +15,15 @@ pub struct Decimal {
 
 /// Returns ten to the power of `exponent`, or `None` on overflow.
 pub(crate) fn power_of_ten(exponent: u32) -> Option<i128> {
-    10i128.checked_pow(exponent)
+    const POWERS: [i128; MAX_PRECISION as usize + 1] = {
+        let (mut powers, mut at) = ([1; _], 1);
+        while at < powers.len() {
+            powers[at] = 10 * powers[at - 1];
+            at += 1;
+        }
+        powers
+    };
+    POWERS.get(exponent as usize).copied()
 }
 
 /// A rounding mode.
@@ -166,6 +174,22 @@ impl Decimal {
         self.to_string().parse().unwrap_or(f64::NAN)
     }
 
+    /// Appends the number in plain notation, with as many decimal places as its scale.
+    pub(crate) fn write_to(&self, to: &mut String) {
+        let (scale, mut buffer) = (self.scale as usize, itoa::Buffer::new());
+        let digits = buffer.format(self.unscaled.unsigned_abs());
+        let (int_part, fraction) = digits.split_at(digits.len().saturating_sub(scale));
+        if self.unscaled < 0 {
+            to.push('-');
+        }
+        to.push_str(if int_part.is_empty() { "0" } else { int_part });
+        if scale > 0 {
+            to.push('.');
+            to.extend(std::iter::repeat_n('0', scale - fraction.len()));
+            to.push_str(fraction);
+        }
+    }
+
     /// Returns the integer part.
     pub(crate) fn integer_part(self) -> i128 {
         self.with_scale(0, Rounding::Down).map_or(0, |int_part| int_part.unscaled)
@@ -180,11 +204,9 @@ impl From<i64> for Decimal {
 
 impl fmt::Display for Decimal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let scale = self.scale as usize;
-        let sign = if self.unscaled < 0 { "-" } else { "" };
-        let digits = format!("{:0width$}", self.unscaled.unsigned_abs(), width = scale + 1);
-        let (int_part, fraction) = digits.split_at(digits.len() - scale);
-        if fraction.is_empty() { write!(f, "{sign}{int_part}") } else { write!(f, "{sign}{int_part}.{fraction}") }
+        let mut text = String::new();
+        self.write_to(&mut text);
+        f.write_str(&text)
     }
 }
 

@@ -11,6 +11,7 @@ use crate::functions::Function;
 use crate::limits::{EvalBudget, VALUE_BYTES_MAX, value_size_bytes};
 use crate::types::Type;
 use crate::value::Value;
+use smallvec::SmallVec;
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
@@ -184,8 +185,12 @@ impl Expr {
     }
 
     /// Returns the value for a row, or `NULL` if it cannot be computed or exceeds the [`EvalBudget`].
+    #[inline]
     pub(crate) fn eval_or_null(&self, row: &[Value]) -> Value {
-        self.eval_within_budget(row).unwrap_or_default()
+        match self.kind {
+            ExprKind::Column(at) => row[at].clone(),
+            _ => self.eval_within_budget(row).unwrap_or_default(),
+        }
     }
 
     /// Evaluates an expression that does not refer to any column. `at` is the position in the statement to report if
@@ -326,7 +331,8 @@ impl Expr {
                 pairs.iter().map(|(key, value)| (key.eval(scope).into_owned(), value.eval(scope).into_owned())),
             ),
             ExprKind::Call(function, arguments) => {
-                let arguments = eval_all(arguments, scope);
+                let arguments: SmallVec<[Value; 4]> =
+                    arguments.iter().map(|one| one.eval(scope).into_owned()).collect();
                 let has_null = !function.accepts_null && arguments.iter().any(Value::is_null);
                 if has_null || !scope.budget.try_allocate((function.result_bytes)(&arguments)) {
                     return Value::Null;

@@ -4,6 +4,7 @@
 //! against its type, whether or not the query uses the column, so all queries agree on which records are unreadable.
 
 mod scalar;
+mod words;
 
 use crate::cast::{format_double, format_value};
 use crate::decimal::Decimal;
@@ -11,6 +12,8 @@ use crate::encoding::{encode_base64, read_base64};
 use crate::types::Type;
 use crate::value::Value;
 use std::borrow::Cow;
+pub(crate) use words::FieldPrefix;
+use words::{find_quote_or_backslash, read_digits};
 
 /// A cursor over JSON text.
 pub(crate) struct Reader<'a> {
@@ -59,11 +62,13 @@ impl<'a> Reader<'a> {
     /// Skips whitespace and returns the next byte without consuming it, or 0 at the end.
     #[inline]
     pub(crate) fn peek(&mut self) -> u8 {
-        let bytes = self.text.as_bytes();
-        while matches!(bytes.get(self.pos), Some(b' ' | b'\n' | b'\r' | b'\t')) {
-            self.pos += 1;
+        loop {
+            match self.text.as_bytes().get(self.pos).copied().unwrap_or(0) {
+                byte @ b'!'.. => return byte,
+                b' ' | b'\n' | b'\r' | b'\t' => self.pos += 1,
+                byte => return byte,
+            }
         }
-        bytes.get(self.pos).copied().unwrap_or(0)
     }
 
     #[inline]
@@ -116,7 +121,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Skips a quoted string and returns its raw contents and whether they contain escapes.
-    #[inline]
+    #[inline(always)]
     fn skip_string(&mut self) -> Result<(&'a str, bool)> {
         let start = self.pos + 1;
         let (bytes, mut has_escapes) = (self.text.as_bytes(), false);
@@ -130,7 +135,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads and unescapes a quoted string.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn read_string(&mut self) -> Result<Cow<'a, str>> {
         if self.peek() != b'"' {
             return Err(InvalidJson);
@@ -143,6 +148,18 @@ impl<'a> Reader<'a> {
 
     /// Calls `each` with every field name of an object. The callback must consume the value.
     pub(crate) fn for_each_field(&mut self, mut each: impl FnMut(&str, &mut Reader<'a>) -> Result<()>) -> Result<()> {
+        self.for_each_member(|reader| each(&reader.read_field_name()?, reader))
+    }
+
+    /// Reads a field's name and the colon after it.
+    fn read_field_name(&mut self) -> Result<Cow<'a, str>> {
+        let name = self.read_string()?;
+        if self.eat(b':') { Ok(name) } else { Err(InvalidJson) }
+    }
+
+    /// Calls `each` at the start of every field of an object. The callback must consume the name and the value.
+    #[inline]
+    fn for_each_member(&mut self, mut each: impl FnMut(&mut Reader<'a>) -> Result<()>) -> Result<()> {
         if !self.eat(b'{') {
             return Err(InvalidJson);
         }
@@ -150,11 +167,7 @@ impl<'a> Reader<'a> {
             return Ok(());
         }
         loop {
-            let name = self.read_string()?;
-            if !self.eat(b':') {
-                return Err(InvalidJson);
-            }
-            each(&name, self)?;
+            each(self)?;
             match () {
                 () if self.eat(b',') => {}
                 () if self.eat(b'}') => return Ok(()),
@@ -187,21 +200,34 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads an object whose fields are `columns`, matching names case-insensitively. Column `at` is passed to `sink`
-    /// as `targets[at]`, or only validated if that is `None`. `has_distinct_names` must be false if two names differ
-    /// only in case.
+    /// as `targets[at]`, or only validated if that is `None`.
+    ///
+    /// `prefixes` speeds up fields that are in the order of the columns. It must be empty if two names differ only in
+    /// case.
     pub(crate) fn read_columns(
         &mut self,
         columns: &[(String, Type)],
-        has_distinct_names: bool,
+        prefixes: &[Option<FieldPrefix>],
         targets: &[Option<usize>],
         sink: &mut impl ColumnSink,
     ) -> Result<()> {
-        // Producers usually write the fields in the declared order, so try the column after the previous one first.
         let mut next = 0;
-        self.for_each_field(|name, reader| {
-            let is_next = columns.get(next).is_some_and(|(known, _)| known.eq_ignore_ascii_case(name));
-            let found = if is_next && has_distinct_names { Some(next) } else { find_field(columns, name) };
-            let Some(at) = found else { return reader.skip().map(drop) };
+        self.for_each_member(|reader| {
+            reader.peek();
+            let expected = prefixes.get(next);
+            let at = match expected.and_then(|prefix| prefix.as_ref()?.end_if_at(reader.text.as_bytes(), reader.pos)) {
+                Some(end) => {
+                    reader.pos = end;
+                    next
+                }
+                None => match reader.read_field_name()? {
+                    name if expected.is_some() && columns[next].0.eq_ignore_ascii_case(&name) => next,
+                    name => match find_field(columns, &name) {
+                        Some(at) => at,
+                        None => return reader.skip().map(drop),
+                    },
+                },
+            };
             next = at + 1;
             reader.read_column(&columns[at].1, targets[at], sink)
         })
@@ -209,12 +235,22 @@ impl<'a> Reader<'a> {
 
     /// Reads the next value as type `ty` and passes it to `sink` as column `target`. Without a target, only validates
     /// the value.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn read_column(&mut self, ty: &Type, target: Option<usize>, sink: &mut impl ColumnSink) -> Result<()> {
         let first = self.peek();
+        if matches!(ty, Type::Int | Type::BigInt | Type::Timestamp)
+            && let Some(number) = self.read_short_integer()
+        {
+            let value = scalar::from_integer(number, ty).ok_or(InvalidJson)?;
+            if let Some(at) = target {
+                sink.put_value(at, value);
+            }
+            return Ok(());
+        }
         match (ty, target) {
             (Type::String, Some(at)) if first == b'"' => sink.put_text(at, &self.read_string()?),
             (Type::String, None) if first == b'"' => drop(self.read_string()?),
+            (Type::Double, None) if self.skip_short_number() => {}
             (Type::Decimal(precision, scale), Some(at)) if first != b'n' => {
                 sink.put_decimal(at, self.read_decimal(*precision, *scale)?);
             }
@@ -284,23 +320,37 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// Reads an unquoted integer of at most 18 digits, which cannot overflow. Consumes nothing if the next value is
+    /// Reads an unquoted integer of at most 16 digits, which cannot overflow. Consumes nothing if the next value is
     /// anything else.
-    #[inline]
+    #[inline(always)]
     fn read_short_integer(&mut self) -> Option<i64> {
         let bytes = self.text.as_bytes();
         let is_negative = bytes.get(self.pos) == Some(&b'-');
         let start = self.pos + usize::from(is_negative);
-        let (mut end, mut number) = (start, 0i64);
-        for byte in bytes[start..].iter().take(18).take_while(|byte| byte.is_ascii_digit()) {
-            number = number.wrapping_mul(10).wrapping_add(i64::from(byte & 0xf));
-            end += 1;
+        let (count, number) = read_digits(bytes, start);
+        let number = number.cast_signed();
+        (count > 0 && self.end_token_at(start + count)).then_some(if is_negative { -number } else { number })
+    }
+
+    /// Skips a number without an exponent that has at most 16 digits on each side of the point. Returns false, and
+    /// consumes nothing, if the next value is anything else.
+    #[inline]
+    fn skip_short_number(&mut self) -> bool {
+        let bytes = self.text.as_bytes();
+        let start = self.pos + usize::from(bytes.get(self.pos) == Some(&b'-'));
+        let point = start + read_digits(bytes, start).0;
+        let end = if bytes.get(point) == Some(&b'.') { point + 1 + read_digits(bytes, point + 1).0 } else { point };
+        point > start && self.end_token_at(end)
+    }
+
+    /// Moves to `end` if the current number or literal does not continue there. Returns whether it moved.
+    #[inline]
+    fn end_token_at(&mut self, end: usize) -> bool {
+        let is_end = !self.text.as_bytes().get(end).is_some_and(|byte| is_token_byte(*byte));
+        if is_end {
+            self.pos = end;
         }
-        if end == start || bytes.get(end).is_some_and(|byte| is_token_byte(*byte)) {
-            return None;
-        }
-        self.pos = end;
-        Some(if is_negative { -number } else { number })
+        is_end
     }
 
     /// Returns the contents of a string, or the raw text of any other value.
@@ -385,24 +435,6 @@ fn is_token_byte(byte: u8) -> bool {
     matches!(byte, b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' | b'+' | b'-' | b'.')
 }
 
-/// Returns the position of the first `"` or `\` at or after `from`. Tests eight bytes at a time.
-#[inline]
-fn find_quote_or_backslash(bytes: &[u8], from: usize) -> Option<usize> {
-    const ONES: u64 = u64::from_le_bytes([1; 8]);
-    // Sets the high bit of the first zero byte. A borrow can also set it in later bytes, but never in earlier ones.
-    let zero_bytes = |word: u64| word.wrapping_sub(ONES) & !word & (ONES << 7);
-    let mut at = from;
-    while let Some(chunk) = bytes.get(at..)?.first_chunk::<8>() {
-        let word = u64::from_le_bytes(*chunk);
-        let found = zero_bytes(word ^ (ONES * u64::from(b'"'))) | zero_bytes(word ^ (ONES * u64::from(b'\\')));
-        if found != 0 {
-            return Some(at + found.trailing_zeros() as usize / 8);
-        }
-        at += 8;
-    }
-    Some(at + bytes[at..].iter().position(|byte| matches!(byte, b'"' | b'\\'))?)
-}
-
 fn find_field(fields: &[(String, Type)], name: &str) -> Option<usize> {
     find_name(fields.iter().map(|(known, _)| known.as_str()), name)
 }
@@ -473,9 +505,12 @@ pub(crate) fn strip_whitespace(raw: &str) -> String {
 
 /// Writes a quoted, escaped JSON string.
 pub(crate) fn write_string(text: &str, to: &mut String) {
+    let needs_escape = |byte: u8| (byte == b'"') | (byte == b'\\') | (byte < b' ');
+    // Most strings need no escape. The compiler vectorizes this check, because it does not stop early.
+    let has_escapes = text.bytes().fold(false, |found, byte| found | needs_escape(byte));
     to.push('"');
     let mut rest = text;
-    while let Some(at) = rest.find(|ch: char| ch == '"' || ch == '\\' || ch < ' ') {
+    while has_escapes && let Some(at) = rest.bytes().position(needs_escape) {
         to.push_str(&rest[..at]);
         match rest.as_bytes()[at] {
             b'"' => to.push_str("\\\""),
@@ -508,11 +543,13 @@ pub(crate) fn write_value(value: &Value, ty: &Type, times: TimeFormat, to: &mut 
         (Value::Date(_) | Value::Time(_) | Value::Timestamp(_), _) if times == TimeFormat::Text => {
             write_string(&format_value(value, ty), to);
         }
-        (Value::Int(number) | Value::Date(number) | Value::Time(number), _) => to.push_str(&number.to_string()),
-        (Value::BigInt(number) | Value::Timestamp(number), _) => to.push_str(&number.to_string()),
+        (Value::Int(number) | Value::Date(number) | Value::Time(number), _) => {
+            to.push_str(itoa::Buffer::new().format(*number))
+        }
+        (Value::BigInt(number) | Value::Timestamp(number), _) => to.push_str(itoa::Buffer::new().format(*number)),
         (Value::Double(number), _) if number.is_finite() => to.push_str(&format_double(*number)),
         (Value::Double(number), _) => write_string(&format_double(*number), to),
-        (Value::Decimal(number), _) => to.push_str(&number.to_string()),
+        (Value::Decimal(number), _) => number.write_to(to),
         (Value::Text(text), _) => write_string(text, to),
         (Value::Bytes(bytes), _) => write_string(&encode_base64(bytes), to),
         (Value::Array(items), Type::Array(ty)) => {
@@ -548,7 +585,9 @@ pub(crate) fn write_object<'a>(
 ) {
     to.push('{');
     for (at, ((name, ty), value)) in fields.enumerate() {
-        to.push_str(if at > 0 { "," } else { "" });
+        if at > 0 {
+            to.push(',');
+        }
         write_string(name, to);
         to.push(':');
         write_value(value, ty, times, to);
@@ -614,9 +653,11 @@ mod tests {
     fn validation_accepts_the_same_values_as_reading() {
         let nested = Type::Struct(vec![("A".to_owned(), Type::array(Type::Int))].into());
         let map = Type::map(Type::String, Type::Int);
-        let texts = ["1", "-2.5", "3000000000", "1x", "\"7\"", "\"\\u1\"", "nul", "[]", r#"{"a":[1]}"#, r#"{"a":1}"#];
+        let numbers =
+            ["1", "-2.5", "3000000000", "1x", "-", "1.", "-.", ".5", "1.2.3", "1e3", "1.5e", "12345678901234567"];
+        let texts = [&numbers[..], &["\"7\"", "\"\\u1\"", "nul", "[]", r#"{"a":[1]}"#, r#"{"a":1}"#]].concat();
         for ty in [Type::Int, Type::BigInt, Type::Double, Type::Decimal(3, 1), Type::String, nested, map] {
-            for text in texts {
+            for text in &texts {
                 let is_valid = Reader::new(text).read_value(&ty).is_ok();
                 for target in [None, Some(0)] {
                     let read = Reader::new(text).read_column(&ty, target, &mut vec![Value::Null]);

@@ -228,7 +228,7 @@ impl DateTimePattern {
         let moment = Timestamp::from_millisecond(millis).ok()?;
         let at = zone.to_datetime(moment);
         let info = zone.to_offset_info(moment);
-        let mut text = String::new();
+        let mut text = String::with_capacity(32);
         format_pattern_parts(&self.0, at, i64::from(info.offset().seconds()), info.abbreviation(), &mut text);
         Some(text)
     }
@@ -275,34 +275,52 @@ fn format_pattern_parts(parts: &[PatternPart], at: DateTime, offset_s: i64, zone
         match part {
             PatternPart::Text(literal) => text.push_str(literal),
             PatternPart::Optional(parts) => format_pattern_parts(parts, at, offset_s, zone, text),
-            PatternPart::Field(ch, count) => text.push_str(&format_field(*ch, *count, at, offset_s, zone)),
+            PatternPart::Field(ch, count) => match numeric_field(*ch, *count, at) {
+                Some(number) => write_padded(number, *count, text),
+                None => text.push_str(&format_text_field(*ch, *count, at, offset_s, zone)),
+            },
         }
     }
 }
 
-fn format_field(ch: char, count: usize, at: DateTime, offset_s: i64, zone: &str) -> String {
-    let number = |number: i64| format!("{number:0count$}");
-    let name = |name: &str| if count > 3 { name.to_owned() } else { name[..3].to_owned() };
+/// Returns the value of a pattern letter that is repeated `count` times, or `None` if it is not written as a number.
+fn numeric_field(ch: char, count: usize, at: DateTime) -> Option<i64> {
     let hour = i64::from(at.hour());
-    let weekday = at.weekday().to_monday_zero_offset();
+    Some(match ch {
+        'y' | 'u' if count == 2 => i64::from(at.year().rem_euclid(100)),
+        'y' | 'u' => i64::from(at.year()),
+        'M' | 'L' if count <= 2 => i64::from(at.month()),
+        'd' => i64::from(at.day()),
+        'D' => i64::from(at.day_of_year()),
+        'e' => i64::from(at.weekday().to_monday_one_offset()),
+        'H' => hour,
+        'k' => (hour + 23) % 24 + 1,
+        'K' => hour % 12,
+        'h' => (hour + 11) % 12 + 1,
+        'm' => i64::from(at.minute()),
+        's' => i64::from(at.second()),
+        'n' => i64::from(at.subsec_nanosecond()),
+        _ => return None,
+    })
+}
+
+/// Appends a number, with zeros after its sign so that it has at least `width` characters.
+fn write_padded(number: i64, width: usize, text: &mut String) {
+    let mut buffer = itoa::Buffer::new();
+    let written = buffer.format(number);
+    let (sign, digits) = written.split_at(usize::from(number < 0));
+    text.push_str(sign);
+    text.extend(std::iter::repeat_n('0', width.saturating_sub(written.len())));
+    text.push_str(digits);
+}
+
+fn format_text_field(ch: char, count: usize, at: DateTime, offset_s: i64, zone: &str) -> String {
+    let name = |name: &str| if count > 3 { name.to_owned() } else { name[..3].to_owned() };
     match ch {
-        'y' | 'u' if count == 2 => format!("{:02}", at.year().rem_euclid(100)),
-        'y' | 'u' => number(i64::from(at.year())),
-        'M' | 'L' if count > 2 => name(MONTHS[usize::from(at.month().unsigned_abs()) - 1]),
-        'M' | 'L' => number(i64::from(at.month())),
-        'd' => number(i64::from(at.day())),
-        'D' => number(i64::from(at.day_of_year())),
-        'E' => name(WEEKDAYS[usize::from(weekday.unsigned_abs())]),
-        'e' => number(i64::from(weekday) + 1),
-        'a' => if hour < 12 { "AM" } else { "PM" }.to_owned(),
-        'H' => number(hour),
-        'k' => number(if hour == 0 { 24 } else { hour }),
-        'K' => number(hour % 12),
-        'h' => number(if hour % 12 == 0 { 12 } else { hour % 12 }),
-        'm' => number(i64::from(at.minute())),
-        's' => number(i64::from(at.second())),
+        'M' | 'L' => name(MONTHS[usize::from(at.month().unsigned_abs()) - 1]),
+        'E' => name(WEEKDAYS[usize::from(at.weekday().to_monday_zero_offset().unsigned_abs())]),
+        'a' => if at.hour() < 12 { "AM" } else { "PM" }.to_owned(),
         'S' => format!("{:09}", at.subsec_nanosecond()).chars().chain("0".repeat(count).chars()).take(count).collect(),
-        'n' => number(i64::from(at.subsec_nanosecond())),
         'G' => if at.year() > 0 { "AD" } else { "BC" }.to_owned(),
         'z' | 'V' => zone.to_owned(),
         _ if ch == 'X' && offset_s == 0 => "Z".to_owned(),

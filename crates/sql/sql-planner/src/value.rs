@@ -212,11 +212,24 @@ impl<T: Into<Value>> From<Option<T>> for Value {
 }
 
 /// The column values of a row, or the state of an aggregation.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Debug, Default, PartialEq)]
 pub struct Row(pub Vec<Value>);
+
+// The derived `clone_from` would not reuse the allocation.
+impl Clone for Row {
+    fn clone(&self) -> Row {
+        Row(self.0.clone())
+    }
+
+    fn clone_from(&mut self, source: &Row) {
+        self.0.clone_from(&source.0);
+    }
+}
 
 impl Datum for Row {
     fn encode(&self, bytes: &mut Vec<u8>) {
+        // This is the size of a row of numbers.
+        bytes.reserve(1 + 9 * self.0.len());
         write_length(self.0.len(), bytes);
         self.0.iter().for_each(|value| encode_value(value, bytes));
     }

@@ -44,6 +44,9 @@ pub(crate) const PROTOBUF: &str = "PROTOBUF";
 pub(crate) const PROTOBUF_NOSR: &str = "PROTOBUF_NOSR";
 const SCHEMA_FORMATS: [&str; 4] = ["AVRO", "JSON_SR", PROTOBUF, PROTOBUF_NOSR];
 
+/// The typical size of a JSON field's name, punctuation and numeric value.
+const JSON_FIELD_BYTES: usize = 32;
+
 /// Selects the key or the value of a topic's records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum KeyOrValue {
@@ -117,6 +120,7 @@ impl Format {
     }
 
     /// Returns whether records in this format carry a schema registry ID.
+    #[inline]
     pub(crate) fn needs_registry(self) -> bool {
         matches!(self, Format::SchemaBased(name) if name != PROTOBUF_NOSR)
     }
@@ -348,7 +352,8 @@ impl SerdeLayout {
             Format::Delimited(delimiter) => Some(delimited::encode_line(values, delimiter, &self.columns)),
             Format::SchemaBased(name) => unreachable!("format {name} cannot be encoded without a schema"),
             Format::Json => {
-                let mut text = String::with_capacity(16 * values.len());
+                let length = |value: &Value| value.as_str().map_or(0, str::len) + JSON_FIELD_BYTES;
+                let mut text = String::with_capacity(values.iter().map(length).sum());
                 match &self.columns[..] {
                     [(_, ty)] if !self.wraps_single_value => {
                         json::write_value(&values[0], ty, TimeFormat::Numeric, &mut text)

@@ -1,11 +1,13 @@
 //! Date and time functions.
 
+use super::pattern_cache::PatternCache;
 use super::{Function, i64_arg, str_arg};
 use crate::parser::time_unit_ms;
 use crate::time::{DateTimePattern, convert_zone, date_from_epoch_days, lookup_zone, to_epoch_days};
 use crate::value::Value;
 use jiff::ToSpan;
 use jiff::tz::TimeZone;
+use std::cell::RefCell;
 
 const MS_PER_DAY: i64 = 86_400_000;
 
@@ -53,7 +55,7 @@ pub(super) const DATE_FUNCTIONS: &[Function] = &[
     ),
     Function::new("PARSE_DATE", "STRING, STRING -> DATE", "parses a date using a pattern", |a, _| {
         // Ignore any text after the date, as other SQL engines do.
-        let (millis, _) = DateTimePattern::new(str_arg(a, 1)).ok()?.read_start(str_arg(a, 0), &TimeZone::UTC)?;
+        let (millis, _) = with_pattern(str_arg(a, 1), |pattern| pattern.read_start(str_arg(a, 0), &TimeZone::UTC))?;
         Some(Value::Date(i32::try_from(millis.div_euclid(MS_PER_DAY)).ok()?))
     }),
     Function::new("PARSE_TIME", "STRING, STRING -> TIME", "parses a time using a pattern", |a, _| {
@@ -116,12 +118,23 @@ fn time_zone_arg(arguments: &[Value]) -> Option<TimeZone> {
     }
 }
 
+/// Calls `then` with the parsed pattern.
+fn with_pattern<T>(pattern: &str, then: impl FnOnce(&DateTimePattern) -> Option<T>) -> Option<T> {
+    thread_local! {
+        static CACHE: RefCell<PatternCache<DateTimePattern>> = const { RefCell::new(PatternCache::new()) };
+    }
+    CACHE.with_borrow_mut(|cache| then(cache.get(pattern, |text| DateTimePattern::new(text).ok())?))
+}
+
 fn format_with_pattern(millis: i64, arguments: &[Value], pattern: usize) -> Option<Value> {
-    DateTimePattern::new(str_arg(arguments, pattern)).ok()?.format(millis, &time_zone_arg(arguments)?).map(Value::from)
+    with_pattern(str_arg(arguments, pattern), |pattern| pattern.format(millis, &time_zone_arg(arguments)?))
+        .map(Value::from)
 }
 
 fn parse_with_pattern(arguments: &[Value]) -> Option<i64> {
-    DateTimePattern::new(str_arg(arguments, 1)).ok()?.parse_timestamp(str_arg(arguments, 0), &time_zone_arg(arguments)?)
+    with_pattern(str_arg(arguments, 1), |pattern| {
+        pattern.parse_timestamp(str_arg(arguments, 0), &time_zone_arg(arguments)?)
+    })
 }
 
 /// Adds a number of units to a date or time, or subtracts it if `sign` is negative.

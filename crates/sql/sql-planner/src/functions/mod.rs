@@ -10,6 +10,7 @@ mod collections;
 mod dates;
 mod json;
 mod math;
+mod pattern_cache;
 mod text;
 mod url;
 

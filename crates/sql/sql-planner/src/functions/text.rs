@@ -1,5 +1,6 @@
 //! String and bytes functions.
 
+use super::pattern_cache::PatternCache;
 use super::{Function, arg_len, i64_arg, str_arg, total_len};
 use crate::cast::format_value;
 use crate::encoding::{decode_hex, encode_base64, encode_hex, md5, read_base64};
@@ -377,17 +378,12 @@ fn mask_selected_chars(arguments: &[Value], is_masked: impl Fn(usize, usize, usi
     Some(text.chars().enumerate().map(ch).collect::<String>().into())
 }
 
-/// Calls `then` with the compiled pattern. Caches the last pattern, because it rarely changes between calls.
+/// Calls `then` with the compiled pattern.
 fn with_regex<T>(pattern: &str, then: impl FnOnce(&Regex) -> Option<T>) -> Option<T> {
     thread_local! {
-        static LAST_REGEX: RefCell<Option<Regex>> = const { RefCell::new(None) };
+        static CACHE: RefCell<PatternCache<Regex>> = const { RefCell::new(PatternCache::new()) };
     }
-    LAST_REGEX.with_borrow_mut(|last| {
-        if last.as_ref().is_none_or(|regex| regex.as_str() != pattern) {
-            *last = Some(Regex::new(pattern).ok()?);
-        }
-        then(last.as_ref()?)
-    })
+    CACHE.with_borrow_mut(|cache| then(cache.get(pattern, |text| Regex::new(text).ok())?))
 }
 
 fn decode_text(text: &str, encoding: &str) -> Option<Vec<u8>> {

@@ -116,6 +116,7 @@ impl RecordDecoder {
 
     /// Returns whether a record is the first that this decoder sees with one of its schema IDs. Decoding such a record
     /// can block the thread until the schema registry responds.
+    #[inline]
     pub fn has_new_schema(&mut self, key: Option<&[u8]>, value: Option<&[u8]>) -> bool {
         let source = &*self.reader.source;
         let mut is_new = false;
@@ -135,6 +136,7 @@ impl RecordDecoder {
     /// # Errors
     ///
     /// Returns a [`DecodeError`] if the key cannot be decoded.
+    #[inline]
     pub fn read_key(&mut self, key: Option<&[u8]>) -> Result<(), DecodeError> {
         let RecordDecoder { reader, row, used_columns, window, nested_values_left, .. } = self;
         for at in used_columns.iter() {
@@ -154,6 +156,7 @@ impl RecordDecoder {
     /// # Errors
     ///
     /// Returns a [`DecodeError`] if the value cannot be decoded or the `TIMESTAMP` column has no valid time.
+    #[inline]
     pub fn read_value(&mut self, value: Option<&[u8]>, timestamp_ms: i64) -> Result<i64, DecodeError> {
         let RecordDecoder { reader, row, nested_values_left, .. } = self;
         let source = &*reader.source;
@@ -192,6 +195,7 @@ impl RecordDecoder {
 
     /// Returns the start and end of the current record's window, in milliseconds since the Unix epoch.
     #[must_use]
+    #[inline]
     pub fn window(&self) -> Option<(i64, i64)> {
         self.window
     }
@@ -199,6 +203,7 @@ impl RecordDecoder {
     /// Returns the number of array elements, map entries and struct fields that were materialized for the current
     /// record. Only the `JSON` format counts them.
     #[must_use]
+    #[inline]
     pub fn nested_value_count(&self) -> usize {
         MAX_NESTED_VALUES - self.nested_values_left
     }

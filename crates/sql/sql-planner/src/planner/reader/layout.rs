@@ -1,7 +1,7 @@
 //! Decodes the keys or the values of a source into a [`ColumnSink`].
 
 use crate::formats::{Format, SerdeLayout};
-use crate::json::{ColumnSink, Reader};
+use crate::json::{ColumnSink, FieldPrefix, Reader};
 use crate::types::Type;
 use crate::value::Value;
 use std::collections::BTreeSet;
@@ -10,8 +10,8 @@ pub(super) struct LayoutDecoder {
     layout: SerdeLayout,
     /// For each column of the layout, its position in the decoded row, or `None` if it is only validated.
     targets: Vec<Option<usize>>,
-    /// Whether no two column names differ only in case.
-    has_distinct_names: bool,
+    /// The start of each column's JSON field. Empty if two column names differ only in case.
+    prefixes: Vec<Option<FieldPrefix>>,
 }
 
 impl LayoutDecoder {
@@ -21,7 +21,10 @@ impl LayoutDecoder {
         LayoutDecoder {
             layout: layout.clone(),
             targets: layout.columns.iter().map(|(name, _)| target(name)).collect(),
-            has_distinct_names: names.len() == layout.columns.len(),
+            prefixes: match layout.format == Format::Json && names.len() == layout.columns.len() {
+                true => layout.columns.iter().map(|(name, _)| FieldPrefix::new(name)).collect(),
+                false => Vec::new(),
+            },
         }
     }
 
@@ -41,7 +44,7 @@ impl LayoutDecoder {
                 reader.rejects_fractions = self.layout.rejects_fractions;
                 let read = match columns {
                     [(_, ty)] if !self.layout.wraps_single_value => reader.read_column(ty, self.targets[0], sink),
-                    _ => reader.read_columns(columns, self.has_distinct_names, &self.targets, sink),
+                    _ => reader.read_columns(columns, &self.prefixes, &self.targets, sink),
                 };
                 *nested_values_left = reader.nested_values_left;
                 read.ok()
@@ -96,7 +99,7 @@ impl LayoutDecoder {
         let (mut reader, mut no_row) = (Reader::new(std::str::from_utf8(bytes).ok()?), Vec::<Value>::new());
         match &self.layout.columns[..] {
             [(_, ty)] if !self.layout.wraps_single_value => reader.read_column(ty, None, &mut no_row).ok(),
-            columns => reader.read_columns(&columns[..count], false, &vec![None; count], &mut no_row).ok(),
+            columns => reader.read_columns(&columns[..count], &[], &vec![None; count], &mut no_row).ok(),
         }
     }
 }
