@@ -3,7 +3,8 @@
 //!
 //! This layout suits lookups by key, which are all that most stores need: a lookup takes one hash computation, and rows
 //! need no individual allocations. For range queries, a sorted index of the keys is built on first use and kept up to
-//! date afterwards. The hash table's iteration order is never exposed.
+//! date afterwards. The index omits deleted rows, because a session window deletes one row for each record, and every
+//! range query would have to step over them. The hash table's iteration order is never exposed.
 
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
@@ -74,12 +75,17 @@ impl RowMap {
     pub(crate) fn insert_parts(&mut self, key: &[u8], parts: Option<&[&[u8]]>) {
         let RowMap { buffer, row_offsets, unused_bytes, sorted_keys, hasher } = self;
         let hash = hasher.hash_one(key);
-        let Some(start) = row_offsets.find_mut(hash, |&start| key_at(buffer, start) == key) else {
+        let found = row_offsets.find_mut(hash, |&start| key_at(buffer, start) == key);
+        if let Some(sorted_keys) = sorted_keys.get_mut() {
+            match (found.as_ref().and_then(|start| row_at(buffer, **start).1), parts) {
+                (None, Some(_)) => drop(sorted_keys.insert(Bytes::from_slice(key))),
+                (Some(_), None) => drop(sorted_keys.remove(key)),
+                (None, None) | (Some(_), Some(_)) => {}
+            }
+        }
+        let Some(start) = found else {
             let start = append_row(buffer, key, parts);
             row_offsets.insert_unique(hash, start, |&start| hasher.hash_one(key_at(buffer, start)));
-            if let Some(sorted_keys) = sorted_keys.get_mut() {
-                sorted_keys.insert(Bytes::from_slice(key));
-            }
             return;
         };
         if try_overwrite_value(buffer, *start, parts) {
@@ -108,11 +114,11 @@ impl RowMap {
             .map(|start| row_at(&self.buffer, start))
     }
 
-    /// Iterates over the rows in key order, starting at `from`.
-    pub fn range<'m>(&'m self, from: Bound<&[u8]>) -> impl Iterator<Item = (&'m [u8], Option<&'m [u8]>)> + use<'m> {
-        let sorted = self.sorted_keys.get_or_init(|| self.iter().map(|(key, _)| Bytes::from_slice(key)).collect());
-        let keys = sorted.range::<[u8], _>((from, Bound::Unbounded));
-        keys.map(|key| (&key[..], self.get(key).expect("each sorted key has a row")))
+    /// Iterates over the rows that are not deleted, in key order and starting at `from`.
+    pub fn range<'m>(&'m self, from: Bound<&[u8]>) -> impl Iterator<Item = (&'m [u8], &'m [u8])> + use<'m> {
+        let live_keys = || self.iter().filter_map(|(key, value)| value.map(|_| Bytes::from_slice(key))).collect();
+        let keys = self.sorted_keys.get_or_init(live_keys).range::<[u8], _>((from, Bound::Unbounded));
+        keys.map(|key| (&key[..], self.get(key).flatten().expect("each sorted key has a value")))
     }
 
     fn compact(&mut self) {
@@ -199,7 +205,7 @@ mod tests {
             rows.insert(&key, value.as_deref());
             map.insert(key.clone(), value);
             if step >= 2_000 {
-                let expected = map.range(key.clone()..).map(|(key, value)| (&key[..], value.as_deref()));
+                let expected = map.range(key.clone()..).filter_map(|(key, value)| Some((&key[..], value.as_deref()?)));
                 assert!(rows.range(Bound::Included(&key)).eq(expected), "at step {step}");
             }
         }

@@ -96,24 +96,20 @@ impl StateStore for MemoryStore {
     }
 }
 
-/// Applies uncommitted changes on top of committed rows by merging the two sorted iterators.
-pub fn overlay<'a>(
-    rows: impl Iterator<Item = (Cow<'a, [u8]>, Cow<'a, [u8]>)>,
-    changes: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
-) -> impl Iterator<Item = (Cow<'a, [u8]>, Cow<'a, [u8]>)> {
-    let (mut old, mut new) = (rows.peekable(), changes.peekable());
+/// Applies `changes` on top of `rows`, which must be in key order and start at `from`.
+pub fn overlay<'a, R: Iterator<Item = (Cow<'a, [u8]>, Cow<'a, [u8]>)>>(
+    rows: R,
+    changes: &'a RowMap,
+    from: Bound<&[u8]>,
+) -> impl Iterator<Item = (Cow<'a, [u8]>, Cow<'a, [u8]>)> + use<'a, R> {
+    let (mut old, mut new) = (rows.peekable(), changes.range(from).peekable());
     std::iter::from_fn(move || {
-        loop {
-            let Some((changed, _)) = new.peek() else { return old.next() };
-            if let Some(row) = old.next_if(|(key, _)| key.as_ref() < *changed) {
+        while let Some(row) = old.next_if(|(key, _)| new.peek().is_none_or(|(changed, _)| key.as_ref() <= *changed)) {
+            if changes.get(&row.0).is_none() {
                 return Some(row);
             }
-            let (key, value) = new.next()?;
-            old.next_if(|(same, _)| same.as_ref() == key);
-            if let Some(value) = value {
-                return Some((Cow::Borrowed(key), Cow::Borrowed(value)));
-            }
         }
+        new.next().map(|(key, value)| (Cow::Borrowed(key), Cow::Borrowed(value)))
     })
 }
 
@@ -179,12 +175,14 @@ impl TransactionalStore {
             Bound::Unbounded => Bound::Included(&self.changes.deleted_below[..]),
             from => from,
         };
-        overlay(self.committed.scan(from), self.changes.rows.range(from))
+        overlay(self.committed.scan(from), &self.changes.rows, from)
     }
 
-    /// Iterates over the keys changed since the last commit and their current values, starting at `from`.
-    pub(crate) fn uncommitted_from(&self, from: &[u8]) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
-        self.changes.rows.range(Bound::Included(from))
+    /// Returns the keys with this prefix that have changed since the last commit, in order, and their current values.
+    pub(crate) fn uncommitted_with_prefix(&self, prefix: &[u8]) -> Vec<(&[u8], Option<&[u8]>)> {
+        let mut changed: Vec<_> = self.changes.rows.iter().filter(|(key, _)| key.starts_with(prefix)).collect();
+        changed.sort_unstable();
+        changed
     }
 
     /// Returns the memory used by uncommitted changes, in bytes.

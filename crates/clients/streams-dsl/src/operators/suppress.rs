@@ -300,7 +300,7 @@ pub(crate) fn flush_buffer_to_changelog(
     }
     // The `v` header holds the version of the changelog record format.
     let version = Headers(vec![("v".to_owned(), Some(vec![3]))]);
-    for (row, time) in rows.uncommitted_from(&[0]).take_while(|(row, _)| row[0] == 0) {
+    for (row, time) in rows.uncommitted_with_prefix(&[0]) {
         let key = &row[1..];
         let value = time.and_then(|time| rows.get(&time_index_key(time, key)));
         let headers = if value.is_some() { &version } else { Headers::NONE };

@@ -136,17 +136,26 @@ impl<K: Key, V: Datum> ChangeForwarder<K, V> {
         let waiting = cache.stores.get_mut(&store).and_then(|store| store.find(&row()));
         let waiting = waiting.expect("a row is cached before it changes");
         waiting.sequence = cache.sequence;
-        let previous = waiting.change.take().map(|before| before as Box<dyn Any>);
-        let old = match previous.map(|before| before.downcast::<CachedChange<K, V>>()) {
-            Some(Ok(before)) => before.old,
-            // This is the first change to this key since the last flush. If the key did not exist before, report no old
-            // value. Any old value in `change` is then just the aggregation's initial value, which downstream operators
-            // have never seen.
-            _ => change.old.filter(|_| waiting.existed_before).cloned(),
-        };
-        let Change { key, new, timestamp, headers, .. } = change;
-        let (key, new, headers, next) = (key.clone(), new.cloned(), headers.clone(), self.clone());
+        let Change { key, new, old, timestamp, headers, .. } = change;
         let origin = context.origin;
+        let previous = waiting.change.as_deref_mut().map(|before| before as &mut dyn Any);
+        if let Some(cached) = previous.and_then(|before| before.downcast_mut::<CachedChange<K, V>>()) {
+            // Reuse the allocations, because a frequent key changes many times between flushes.
+            match (&mut cached.new, new) {
+                (Some(value), Some(new)) => value.clone_from(new),
+                (value, new) => *value = new.cloned(),
+            }
+            cached.key.clone_from(key);
+            cached.headers.clone_from(headers);
+            cached.next.clone_from(self);
+            (cached.timestamp, cached.changelog_timestamp, cached.origin) = (timestamp, changelog_timestamp, origin);
+            return Ok(());
+        }
+        // This is the first change to this key since the last flush. If the key did not exist before, report no old
+        // value. Any old value in `change` is then just the aggregation's initial value, which downstream operators
+        // have never seen.
+        let old = old.filter(|_| waiting.existed_before).cloned();
+        let (key, new, headers, next) = (key.clone(), new.cloned(), headers.clone(), self.clone());
         waiting.change =
             Some(Box::new(CachedChange { key, new, old, timestamp, changelog_timestamp, headers, origin, next }));
         Ok(())

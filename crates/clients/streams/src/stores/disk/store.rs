@@ -245,7 +245,7 @@ impl StateStore for DiskStore {
             let (key, value) = self.ok_or_record_error(row.into_inner())?;
             Some((Cow::Owned(key[1..].to_vec()), Cow::Owned(value.to_vec())))
         });
-        Box::new(overlay(written, self.unflushed_changes.range(from)))
+        Box::new(overlay(written, &self.unflushed_changes, from))
     }
 
     fn apply(&mut self, changes: StoreChanges, changelog: Offset) {
