@@ -146,15 +146,14 @@ def measure(node: SqlNode, query: str, statements: str, expected: ExpectedResult
         node.execute("TERMINATE ALL;")
 
 
-def load_events(node: SqlNode, system: str, directory: Path) -> None:
-    for topic in TOPICS:
+def load_events(node: SqlNode, directory: Path) -> None:
+    for topic in ("person", "auction", "bid"):
         node.load(topic, directory / f"{topic}.json")
-    if system == BASELINE:
-        # The baseline joins the side input as a table, whose rows need keys and must be older than the bids.
-        lines = (directory / "side_input.json").read_text().splitlines()
-        records = ({"key": str(json.loads(line)["key"]), "value": line, "timestamp": START_MS} for line in lines)
-        node.create_topic("side_table")
-        node.command("produce", "side_table", "--input", "json", stdin="\n".join(map(json.dumps, records)).encode())
+    # The side input is a table, whose rows need keys and must be older than the bids.
+    lines = (directory / "side_input.json").read_text().splitlines()
+    records = ({"key": str(json.loads(line)["key"]), "value": line, "timestamp": START_MS} for line in lines)
+    node.create_topic("side_input")
+    node.command("produce", "side_input", "--input", "json", stdin="\n".join(map(json.dumps, records)).encode())
 
 
 def run_queries(options: Namespace, queries: list[str], events: int, directory: Path, results: Measurements) -> None:
@@ -169,7 +168,7 @@ def run_queries(options: Namespace, queries: list[str], events: int, directory: 
             nodes = {}
             for system, binary in options.builds.items():
                 nodes[system] = stack.enter_context(start_node(binary, options.data_dir))
-                load_events(nodes[system], system, directory)
+                load_events(nodes[system], directory)
                 nodes[system].execute(scripts[system]["declarations"])
             for query in queries:
                 systems = {

@@ -24,8 +24,8 @@ CREATE STREAM bid (
   auction BIGINT, bidder BIGINT, price BIGINT, channel STRING, url STRING, dateTime TIMESTAMP, extra STRING
 ) WITH (KAFKA_TOPIC = 'bid', VALUE_FORMAT = 'JSON', TIMESTAMP = 'dateTime');
 
--- Only q13 reads this stream. It has one record for each key from 0 to 9999.
-CREATE STREAM side_input (key BIGINT, value STRING) WITH (KAFKA_TOPIC = 'side_input', VALUE_FORMAT = 'JSON');
+-- Only q13 reads this table. It has one record for each key from 0 to 9999, which is older than all bids.
+CREATE TABLE side_input (key BIGINT PRIMARY KEY, value STRING) WITH (KAFKA_TOPIC = 'side_input', FORMAT = 'JSON');
 
 -- q0
 CREATE MATERIALIZED VIEW q0 AS SELECT auction, bidder, price, dateTime, extra FROM bid;
@@ -75,22 +75,19 @@ ON AuctionBids.starttime = MaxBids.starttime AND AuctionBids.endtime = MaxBids.e
   AND AuctionBids.num >= MaxBids.maxn;
 
 -- q6
--- Not equivalent. The original emits a moving average for every auction with AVG(..) OVER (ROWS ..), which is not
--- supported. This query keeps one row per seller: the average winning price of the seller's last 10 auctions.
+-- The second item of each ORDER BY breaks ties. AVG yields a DOUBLE, whereas Flink truncates the average of integers.
 CREATE MATERIALIZED VIEW q6 AS
-SELECT seller, AVG(price) AS avg_price
+SELECT Q.seller,
+  AVG(Q.price) OVER (
+    PARTITION BY Q.seller ORDER BY Q.dateTime, Q.id ROWS BETWEEN 10 PRECEDING AND CURRENT ROW
+  ) AS avg_price
 FROM (
-  SELECT seller, price, ROW_NUMBER() OVER (PARTITION BY seller ORDER BY dateTime DESC, id DESC) AS recency
-  FROM (
-    SELECT A.id, A.seller, B.price, B.dateTime,
-      ROW_NUMBER() OVER (PARTITION BY A.id, A.seller ORDER BY B.price DESC, B.dateTime ASC) AS rownum
-    FROM auction A, bid B
-    WHERE A.id = B.auction AND B.dateTime BETWEEN A.dateTime AND A.expires
-  )
-  WHERE rownum <= 1
-)
-WHERE recency <= 10
-GROUP BY seller;
+  SELECT A.id, A.seller, B.price, B.dateTime,
+    ROW_NUMBER() OVER (PARTITION BY A.id, A.seller ORDER BY B.price DESC, B.dateTime) AS rownum
+  FROM auction A, bid B
+  WHERE A.id = B.auction AND B.dateTime BETWEEN A.dateTime AND A.expires
+) Q
+WHERE rownum <= 1;
 
 -- q7
 CREATE MATERIALIZED VIEW q7 AS
@@ -153,10 +150,11 @@ FROM bid B WINDOW TUMBLING (SIZE 10 SECONDS)
 GROUP BY B.bidder;
 
 -- q13
--- The side input is a topic, and the join is a regular one instead of a lookup as of processing time.
+-- The side input is a topic. The lookup is as of event time instead of processing time, which gives the same result
+-- because the side input does not change.
 CREATE MATERIALIZED VIEW q13 AS
 SELECT B.auction, B.bidder, B.price, B.dateTime, S.value
-FROM bid B JOIN side_input S ON MOD(B.auction, 10000) = S.key;
+FROM bid B JOIN side_input FOR SYSTEM_TIME AS OF B.dateTime AS S ON MOD(B.auction, 10000) = S.key;
 
 -- q14
 -- EXTRACT takes the place of HOUR(..), and LENGTH with REPLACE takes the place of the user-defined count_char.

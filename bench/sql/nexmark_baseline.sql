@@ -17,7 +17,7 @@ CREATE STREAM bid (
   auction BIGINT, bidder BIGINT, price BIGINT, channel STRING, url STRING, dateTime TIMESTAMP, extra STRING
 ) WITH (KAFKA_TOPIC = 'bid', VALUE_FORMAT = 'JSON', TIMESTAMP = 'dateTime');
 
-CREATE TABLE side_table (id BIGINT PRIMARY KEY, value STRING) WITH (KAFKA_TOPIC = 'side_table', FORMAT = 'JSON');
+CREATE TABLE side_table (id BIGINT PRIMARY KEY, value STRING) WITH (KAFKA_TOPIC = 'side_input', FORMAT = 'JSON');
 
 -- q0
 CREATE STREAM q0 AS SELECT auction, bidder, price, dateTime, extra FROM bid;

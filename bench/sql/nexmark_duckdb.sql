@@ -42,10 +42,8 @@ GROUP BY auction, window_start(dateTime, 2) - to_seconds(2 * hop)
 QUALIFY num = max(num) OVER (PARTITION BY window_start(dateTime, 2) - to_seconds(2 * hop));
 
 -- q6
--- The final value of each seller's moving average over 10 auctions.
-SELECT seller, avg(price) OVER (PARTITION BY seller ORDER BY bid_dateTime ROWS 9 PRECEDING) AS avg_price
-FROM winning_bid
-QUALIFY bid_dateTime = max(bid_dateTime) OVER (PARTITION BY seller);
+SELECT seller, avg(price) OVER (PARTITION BY seller ORDER BY bid_dateTime, id ROWS 10 PRECEDING) AS avg_price
+FROM winning_bid;
 
 -- q7
 -- As in the formulation for Flink, a bid at the very end of a window also matches that window's maximum.

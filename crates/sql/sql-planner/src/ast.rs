@@ -22,8 +22,17 @@ pub(crate) struct RowNumber {
     pub(crate) max_rank: Option<i64>,
 }
 
+/// An aggregate call with `OVER (PARTITION BY .. ORDER BY .. ROWS n PRECEDING)`.
+#[derive(Clone, Debug)]
+pub(crate) struct OverAggregate {
+    pub(crate) call: Expression,
+    pub(crate) partition_by: Vec<Expression>,
+    pub(crate) order_by: Vec<(Expression, SortKey)>,
+    pub(crate) preceding: u64,
+}
+
 /// The order of one `ORDER BY` item in `OVER`.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SortKey {
     pub(crate) is_descending: bool,
     pub(crate) nulls_first: bool,
@@ -67,6 +76,8 @@ pub(crate) enum ExpressionKind {
     },
     /// `ROW_NUMBER() OVER (..)`. The planner moves its expressions to the select list, so traversals skip them.
     RowNumber(Box<RowNumber>),
+    /// An aggregate over a frame of rows. The planner replaces it with a column, so traversals skip its expressions.
+    OverAggregate(Box<OverAggregate>),
     Column {
         table: Option<String>,
         name: String,
@@ -156,11 +167,17 @@ pub(crate) struct FromClause {
     pub(crate) queries: Vec<Select>,
     /// Whether to keep only the latest window of each key.
     pub(crate) latest_window_only: bool,
+    /// The time after `FOR SYSTEM_TIME AS OF`.
+    pub(crate) as_of: Option<Box<Expression>>,
 }
+
+/// The supported use of `FOR SYSTEM_TIME AS OF`, for error messages.
+pub(crate) const TEMPORAL_JOIN_FORM: &str =
+    "FROM stream s [LEFT] JOIN table FOR SYSTEM_TIME AS OF s.ROWTIME [AS] t ON s.x = t.key";
 
 impl FromClause {
     pub(crate) fn from_source(name: Identifier) -> FromClause {
-        FromClause { name, alias: None, queries: Vec::new(), latest_window_only: false }
+        FromClause { name, alias: None, queries: Vec::new(), latest_window_only: false, as_of: None }
     }
 
     pub(crate) fn from_queries(name: Identifier, queries: Vec<Select>) -> FromClause {

@@ -39,6 +39,13 @@ pub(crate) struct Column {
     pub(crate) role: ColumnRole,
 }
 
+impl Column {
+    /// Returns this column as it appears in a result that no longer has the key of the column's source.
+    pub(crate) fn without_key_role(&self) -> Column {
+        Column { role: if self.role == ColumnRole::Key { ColumnRole::Value } else { self.role }, ..self.clone() }
+    }
+}
+
 /// User-defined types, by name.
 pub(crate) type UserDefinedTypes = BTreeMap<String, Type>;
 
@@ -158,6 +165,7 @@ impl<'a> Compiler<'a> {
             }
             Written::Interval { .. } => return error_at(at, standard::MISPLACED_INTERVAL),
             Written::RowNumber(_) => return error_at(at, standard::MISPLACED_ROW_NUMBER),
+            Written::OverAggregate(_) => return error_at(at, standard::MISPLACED_OVER_AGGREGATE),
             Written::Column { table, name } => return self.compile_column(at, table.as_deref(), name),
             Written::Call { name, arguments, has_star_argument } => {
                 return self.compile_call(at, name, arguments, *has_star_argument);

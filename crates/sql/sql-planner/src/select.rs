@@ -1,6 +1,9 @@
 //! Parser for `SELECT` queries.
 
-use crate::ast::{Emit, Expression, FromClause, Join, JoinKind, Select, SelectItem, Window, WindowKind, WithinClause};
+use crate::ast::{
+    Emit, Expression, FromClause, Join, JoinKind, Select, SelectItem, TEMPORAL_JOIN_FORM, Window, WindowKind,
+    WithinClause,
+};
 use crate::error::{Result, error_at};
 use crate::lexer::TokenType;
 use crate::names::Identifier;
@@ -15,6 +18,10 @@ const MAX_JOINS: usize = 50;
 fn select_from_union(position: usize, queries: Vec<Select>, is_distinct: bool) -> Select {
     let from = FromClause::from_queries(Identifier { text: "QUERY".to_owned(), position }, queries);
     Select { distinct: is_distinct, ..Select::new(position, vec![(position, SelectItem::Wildcard)], from) }
+}
+
+fn misplaced_system_time<T>(at: usize) -> Result<T> {
+    error_at(at, format!("FOR SYSTEM_TIME AS OF must directly follow the name of a joined table: {TEMPORAL_JOIN_FORM}"))
 }
 
 impl Parser {
@@ -34,6 +41,9 @@ impl Parser {
         }
         self.expect_word("FROM")?;
         let from = self.parse_from()?;
+        if let Some(time) = &from.as_of {
+            return misplaced_system_time(time.pos);
+        }
         let mut select = Select { distinct, ..Select::new(at, items, from) };
         if self.next_is_symbol(",") {
             return self.parse_comma_join(select);
@@ -223,9 +233,7 @@ impl Parser {
         if self.eat_symbol("(") {
             let query = self.parse_query()?;
             self.expect_symbol(")")?;
-            let has_name = self.eat_word("AS") || self.is_name();
-            let name =
-                if has_name { self.parse_name("an alias")? } else { Identifier { text: "QUERY".to_owned(), position } };
+            let name = self.parse_source_alias()?.unwrap_or_else(|| Identifier { text: "QUERY".to_owned(), position });
             return Ok(FromClause::from_queries(name, vec![query]));
         }
         let latest_window_only = self.next_is_word("LATEST") && *self.peek_nth(1) == TokenType::Symbol("(");
@@ -237,14 +245,24 @@ impl Parser {
         if latest_window_only {
             self.expect_symbol(")")?;
         }
-        let alias = if self.eat_word("AS") || self.is_name() { Some(self.parse_name("an alias")?) } else { None };
+        let has_time = self.eat_words(&["FOR", "SYSTEM_TIME", "AS", "OF"]);
+        let as_of = if has_time { Some(Box::new(self.parse_expression()?)) } else { None };
+        let alias = self.parse_source_alias()?;
         let known = self.ctes.iter().rfind(|(known, ..)| *known == name.text).filter(|_| !latest_window_only);
         if let Some((_, query, count)) = known {
             let (query, count) = (query.clone(), *count);
             self.count_queries(count)?;
-            return Ok(FromClause::from_queries(alias.unwrap_or(name), vec![query]));
+            return Ok(FromClause { as_of, ..FromClause::from_queries(alias.unwrap_or(name), vec![query]) });
         }
-        Ok(FromClause { alias, latest_window_only, ..FromClause::from_source(name) })
+        Ok(FromClause { alias, latest_window_only, as_of, ..FromClause::from_source(name) })
+    }
+
+    /// Parses the optional alias of a source. Rejects `FOR SYSTEM_TIME` before or after it.
+    fn parse_source_alias(&mut self) -> Result<Option<Identifier>> {
+        let is_system_time = |parser: &Parser| parser.next_is_word("FOR") && parser.nth_is_word(1, "SYSTEM_TIME");
+        let has_alias = !is_system_time(self) && (self.eat_word("AS") || self.is_name());
+        let alias = if has_alias { Some(self.parse_name("an alias")?) } else { None };
+        if is_system_time(self) { misplaced_system_time(self.token_pos()) } else { Ok(alias) }
     }
 
     fn parse_join(&mut self) -> Result<Option<Join>> {

@@ -87,6 +87,126 @@ CREATE TABLE top AS SELECT at, k, n FROM (
 > TOP 0 {"K":"b","N":2} @3
 > TOP 1000 {"K":"a","N":1} @1000
 
+# aggregates over a frame follow the rules of a view for NULL
+CREATE STREAM s (at INT, v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
+CREATE MATERIALIZED VIEW m AS SELECT at, AVG(v) OVER (ORDER BY at ROWS 1 PRECEDING) AS mean,
+  COUNT(*) OVER (ORDER BY at ROWS 1 PRECEDING) AS n, COUNT(DISTINCT v) OVER (ORDER BY at ROWS 2 PRECEDING) AS d,
+  COUNT(*) FILTER (WHERE NOT (v > 1)) OVER (ORDER BY at ROWS 2 PRECEDING) AS small FROM s;
+SELECT at, mean, n, d, small FROM m EMIT CHANGES;
+< s null {"at":4,"v":2}
+< s null {"at":1,"v":null}
+< s null {"at":3,"v":1}
+< s null {"at":2,"v":1}
+? 1 null 1 0 0
+? 2 1.0 2 1 1
+? 3 1.0 2 1 2
+? 4 1.5 2 2 2
+
+# events that tie in a frame keep their order of arrival
+CREATE STREAM s (at INT, v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
+SELECT v, COLLECT_LIST(v) OVER (ORDER BY at ROWS 1 PRECEDING) AS items FROM s EMIT CHANGES;
+< s null {"at":1,"v":9}
+< s null {"at":1,"v":3}
+< s null {"at":1,"v":5}
+? 9 [9]
+? 3 [9,3]
+? 5 [3,5]
+
+# unsupported window functions and frames
+CREATE STREAM s (v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
+CREATE MATERIALIZED VIEW m AS SELECT LAG(v) OVER (ORDER BY v) AS n FROM s;
+! ROWS BETWEEN n PRECEDING AND CURRENT ROW
+CREATE MATERIALIZED VIEW m AS SELECT SUM(v) OVER (ORDER BY v) AS n FROM s;
+! ROWS BETWEEN n PRECEDING AND CURRENT ROW
+CREATE MATERIALIZED VIEW m AS SELECT SUM(v) OVER (PARTITION BY v ROWS 1 PRECEDING) AS n FROM s;
+! ROWS BETWEEN n PRECEDING AND CURRENT ROW
+CREATE MATERIALIZED VIEW m AS SELECT SUM(v) OVER (ORDER BY v RANGE 1 PRECEDING) AS n FROM s;
+! ROWS BETWEEN n PRECEDING AND CURRENT ROW
+CREATE MATERIALIZED VIEW m AS SELECT SUM(v) OVER (ORDER BY v ROWS UNBOUNDED PRECEDING) AS n FROM s;
+! ROWS BETWEEN n PRECEDING AND CURRENT ROW
+CREATE MATERIALIZED VIEW m AS SELECT SUM(v) OVER (ORDER BY v ROWS BETWEEN 1 PRECEDING AND 1 FOLLOWING) AS n FROM s;
+! ROWS BETWEEN n PRECEDING AND CURRENT ROW
+CREATE MATERIALIZED VIEW m AS SELECT SUM(v) OVER (ORDER BY v ROWS 1 PRECEDING EXCLUDE CURRENT ROW) AS n FROM s;
+! ROWS BETWEEN n PRECEDING AND CURRENT ROW
+CREATE MATERIALIZED VIEW m AS SELECT SUM(v) OVER (ORDER BY v ROWS 251 PRECEDING) AS n FROM s;
+! at most 250 PRECEDING
+CREATE MATERIALIZED VIEW m AS SELECT LATEST_BY_OFFSET(v) OVER (ORDER BY v ROWS 1 PRECEDING) AS n FROM s;
+! LATEST_BY_OFFSET does not support OVER
+CREATE MATERIALIZED VIEW m AS SELECT v, SUM(v) OVER (ORDER BY v ROWS 1 PRECEDING) AS n FROM s GROUP BY v;
+! allowed only in the select list of a query without grouping
+CREATE MATERIALIZED VIEW m AS SELECT v FROM s WHERE SUM(v) OVER (ORDER BY v ROWS 1 PRECEDING) > 1;
+! allowed only in the select list of a query without grouping
+CREATE MATERIALIZED VIEW m AS SELECT TRANSFORM(ARRAY[1], v => SUM(v) OVER (ORDER BY v ROWS 1 PRECEDING)) AS n FROM s;
+! not inside a lambda
+
+# a temporal join uses the version at the time of each event, whatever the order of the records
+CREATE STREAM s (n INT, id INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
+CREATE TABLE t (id INT PRIMARY KEY, v INT) WITH (KAFKA_TOPIC = 't', VALUE_FORMAT = 'JSON');
+CREATE MATERIALIZED VIEW i AS SELECT n, v FROM s JOIN t FOR SYSTEM_TIME AS OF s.ROWTIME AS r ON s.id = r.id;
+CREATE MATERIALIZED VIEW l AS SELECT n, r.id, v FROM s LEFT JOIN t FOR SYSTEM_TIME AS OF ROWTIME r
+  ON s.id = r.id AND NOT (v = 2);
+< t 1 {"v":1} @10
+< t 1 {"v":null} @30
+< t 1 {"v":2} @20
+< s null {"n":1,"id":1} @9
+< s null {"n":2,"id":1} @10
+< s null {"n":3,"id":1} @29
+< s null {"n":4,"id":1} @30
+< t 1 null @40
+< s null {"n":5,"id":1} @40
+< s null {"n":6,"id":1} @19
+< s null {"n":7,"id":null} @19
+< s null {"n":8,"id":2} @19
+> I null {"N":2,"V":1} @10
+> I null {"N":3,"V":2} @29
+> I null {"N":4,"V":null} @30
+> I null {"N":6,"V":1} @19
+> L null {"N":1,"ID":null,"V":null} @9
+> L null {"N":2,"ID":1,"V":1} @10
+> L null {"N":3,"ID":null,"V":null} @29
+> L null {"N":4,"ID":null,"V":null} @30
+> L null {"N":5,"ID":null,"V":null} @40
+> L null {"N":6,"ID":1,"V":1} @19
+> L null {"N":7,"ID":null,"V":null} @19
+> L null {"N":8,"ID":null,"V":null} @19
+
+# temporal joins use the TIMESTAMP columns of both sides, also through a subquery and an earlier join
+CREATE STREAM s (id INT, at BIGINT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON', TIMESTAMP = 'at');
+CREATE TABLE t (id INT PRIMARY KEY, v INT, since BIGINT)
+  WITH (KAFKA_TOPIC = 't', VALUE_FORMAT = 'JSON', TIMESTAMP = 'since');
+SELECT ts, a.v, b.v AS w FROM (SELECT id, at AS ts FROM s) q
+  JOIN t FOR SYSTEM_TIME AS OF q.ts a ON q.id = a.id
+  LEFT JOIN t FOR SYSTEM_TIME AS OF q.ts b ON a.v = b.id EMIT CHANGES;
+< t 1 {"v":1,"since":100} @1
+< t 1 {"v":2,"since":200} @2
+< s null {"id":1,"at":150} @300
+< s null {"id":1,"at":250} @301
+? 150 1 1
+? 250 2 null
+
+# unsupported temporal joins
+CREATE STREAM s (id INT, at BIGINT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
+CREATE TABLE t (id INT PRIMARY KEY, v INT) WITH (KAFKA_TOPIC = 't', VALUE_FORMAT = 'JSON');
+CREATE MATERIALIZED VIEW m AS SELECT v FROM s JOIN t FOR SYSTEM_TIME AS OF s.at ON s.id = t.id;
+! requires the stream's event time
+CREATE MATERIALIZED VIEW m AS SELECT v FROM s JOIN t FOR SYSTEM_TIME AS OF PROCTIME() ON s.id = t.id;
+! requires the stream's event time
+CREATE MATERIALIZED VIEW m AS SELECT at FROM t JOIN s FOR SYSTEM_TIME AS OF t.ROWTIME ON s.id = t.id;
+! requires a stream on the left
+CREATE MATERIALIZED VIEW m AS SELECT s.at FROM s JOIN s FOR SYSTEM_TIME AS OF s.ROWTIME r ON s.id = r.id;
+! requires the name of a table
+CREATE MATERIALIZED VIEW m AS WITH q AS (SELECT * FROM t)
+  SELECT v FROM s JOIN q FOR SYSTEM_TIME AS OF s.ROWTIME ON s.id = q.id;
+! requires the name of a table
+CREATE MATERIALIZED VIEW m AS SELECT v FROM s JOIN t FOR SYSTEM_TIME AS OF s.ROWTIME ON s.id = t.v;
+! must match on all of its key columns
+CREATE MATERIALIZED VIEW m AS SELECT v FROM s FULL JOIN t FOR SYSTEM_TIME AS OF s.ROWTIME ON s.id = t.id;
+! use JOIN or LEFT JOIN
+CREATE MATERIALIZED VIEW m AS SELECT v FROM s JOIN t r FOR SYSTEM_TIME AS OF s.ROWTIME ON s.id = r.id;
+! must directly follow the name of a joined table
+CREATE MATERIALIZED VIEW m AS SELECT v FROM t FOR SYSTEM_TIME AS OF ROWTIME;
+! must directly follow the name of a joined table
+
 # a stream-stream join without a time bound
 CREATE STREAM a (id INT, lo INT, hi INT) WITH (KAFKA_TOPIC = 'a', VALUE_FORMAT = 'JSON');
 CREATE STREAM b (id INT, v INT) WITH (KAFKA_TOPIC = 'b', VALUE_FORMAT = 'JSON');
@@ -141,8 +261,6 @@ CREATE VIEW m AS SELECT v FROM s;
 ! line 1:8: syntax error: expected STREAM or TABLE, found VIEW. Supported form: CREATE MATERIALIZED VIEW
 CREATE MATERIALIZED VIEW m AS SELECT v, ROW_NUMBER() OVER (ORDER BY v) AS rn FROM s;
 ! WHERE rn <= 10
-CREATE MATERIALIZED VIEW m AS SELECT SUM(v) OVER (ORDER BY v) AS total FROM s;
-! supports only one window function
 CREATE MATERIALIZED VIEW m AS SELECT COLLECT_LIST(v) FILTER (WHERE v > 1) AS items FROM s;
 ! COLLECT_LIST does not support FILTER
 CREATE MATERIALIZED VIEW m AS SELECT ts + INTERVAL '1.5 days' AS later FROM s;

@@ -161,6 +161,11 @@ fn replace(token: Token, previous: Option<&Token>, input: &mut Parser<'_>) -> Re
     const WINDOW_KINDS: [&str; 3] = ["TUMBLING", "HOPPING", "SESSION"];
     const BEFORE_QUERY: [&str; 7] = ["UNION", "INTERSECT", "EXCEPT", "ALL", "EXPLAIN", "ANALYZE", "VERBOSE"];
     let [next, second, third] = input.peek_tokens::<3>();
+    if is_word(&token, &["FOR"]) && is_word(&next, &["SYSTEM_TIME"]) && is_word(&second, &["AS"]) {
+        let message = "FOR SYSTEM_TIME AS OF is not supported in a bounded query; add EMIT CHANGES or create a \
+                       materialized view, or remove the clause to join with the table's current rows";
+        return Err(BatchError::new("0A000", message));
+    }
     if token == Token::Assignment {
         return Ok(vec![Token::RArrow]);
     }

@@ -168,6 +168,13 @@ fn within_bounds_a_join_and_latest_selects_one_window() {
 }
 
 #[test]
+fn temporal_join_is_rejected() {
+    let error = shop().error("SELECT o.id FROM orders o JOIN totals for system_time as of o.ROWTIME t ON TRUE");
+    assert_eq!(error.sqlstate, "0A000");
+    assert!(error.message.starts_with("FOR SYSTEM_TIME AS OF is not supported in a bounded query"), "{error:?}");
+}
+
+#[test]
 fn rowtime_is_compared_with_times() {
     let shop = shop();
     let ids = |condition: &str| shop.rows(&format!("SELECT id FROM orders WHERE {condition} ORDER BY id"));

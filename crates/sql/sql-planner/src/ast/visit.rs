@@ -17,6 +17,7 @@ macro_rules! visit_parts {
             | ExpressionKind::TypedLiteral(..)
             | ExpressionKind::Interval { .. }
             | ExpressionKind::RowNumber(_)
+            | ExpressionKind::OverAggregate(_)
             | ExpressionKind::Column { .. }
             | ExpressionKind::Query(_) => {}
             ExpressionKind::Negate(a)

@@ -17,6 +17,9 @@ pub(super) const MISPLACED_INTERVAL: &str =
 pub(super) const MISPLACED_ROW_NUMBER: &str = "ROW_NUMBER must be a named column of a subquery, with an upper bound: \
     SELECT * FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY .. ORDER BY ..) AS rn FROM ..) WHERE rn <= 10";
 
+pub(super) const MISPLACED_OVER_AGGREGATE: &str = "an aggregate with OVER is allowed only in the select list of a \
+    query without grouping, and not inside a lambda or another aggregate; compute one of the steps in a subquery";
+
 impl Compiler<'_> {
     /// Compiles an arithmetic operator of which one operand is an interval.
     pub(super) fn compile_interval_arithmetic(

@@ -1,7 +1,8 @@
 //! Parses the standard SQL expressions that ksqlDB's dialect lacks: typed literals, `INTERVAL`, `EXTRACT`, `FILTER` and
 //! `OVER`.
 
-use crate::ast::{Expression, ExpressionKind, RowNumber, SortKey};
+use crate::aggregates::find_aggregate;
+use crate::ast::{Expression, ExpressionKind, OverAggregate, RowNumber, SortKey};
 use crate::error::{Result, error_at};
 use crate::lexer::TokenType;
 use crate::names::{Identifier, TypeName};
@@ -23,6 +24,10 @@ const FILTERABLE_AGGREGATES: [&str; 13] = [
     "TOPK",
     "TOPKDISTINCT",
 ];
+
+const UNSUPPORTED_WINDOW_FUNCTION: &str = "a continuous query supports only these window functions: \
+    ROW_NUMBER() OVER ([PARTITION BY ..] ORDER BY ..), and aggregates such as \
+    SUM(x) OVER ([PARTITION BY ..] ORDER BY .. ROWS BETWEEN n PRECEDING AND CURRENT ROW)";
 
 impl Parser {
     /// Parses a literal that starts with its type, such as `DATE '2026-01-31'`.
@@ -80,13 +85,7 @@ impl Parser {
                 let filtered = self.parse_filter(name, arguments)?;
                 if self.next_is_word("OVER") { self.parse_call_suffix(filtered) } else { Ok(filtered) }
             }
-            ExpressionKind::Call { name, arguments, .. } if self.next_is_word("OVER") => {
-                if name != "ROW_NUMBER" || !arguments.is_empty() {
-                    let form = "ROW_NUMBER() OVER (PARTITION BY .. ORDER BY ..)";
-                    return error_at(pos, format!("a continuous query supports only one window function: {form}"));
-                }
-                self.parse_over()
-            }
+            kind if self.next_is_word("OVER") => self.parse_over(Expression { pos, kind }),
             call => Ok(call),
         }
     }
@@ -114,29 +113,58 @@ impl Parser {
         Ok(ExpressionKind::Call { name, arguments, has_star_argument: false })
     }
 
-    /// Parses `OVER (PARTITION BY .. ORDER BY ..)`.
-    fn parse_over(&mut self) -> Result<ExpressionKind> {
+    /// Parses the `OVER` clause of `call`.
+    fn parse_over(&mut self, call: Expression) -> Result<ExpressionKind> {
+        let is_aggregate = match &call.kind {
+            ExpressionKind::Call { name, arguments, .. } if name == "ROW_NUMBER" && arguments.is_empty() => false,
+            ExpressionKind::Call { name, .. } if name.ends_with("_BY_OFFSET") => {
+                return error_at(call.pos, format!("{name} does not support OVER, which does not order by offset"));
+            }
+            ExpressionKind::Call { name, .. } if find_aggregate(name).is_some() => true,
+            _ => return error_at(call.pos, UNSUPPORTED_WINDOW_FUNCTION),
+        };
         self.advance();
         self.expect_symbol("(")?;
-        let mut over = RowNumber { partition_by: Vec::new(), order_by: Vec::new(), max_rank: None };
+        let (mut partition_by, mut order_by) = (Vec::new(), Vec::new());
         if self.eat_words(&["PARTITION", "BY"]) {
-            while over.partition_by.is_empty() || self.eat_symbol(",") {
-                over.partition_by.push(self.parse_expression()?);
+            while partition_by.is_empty() || self.eat_symbol(",") {
+                partition_by.push(self.parse_expression()?);
             }
         }
-        if !self.eat_words(&["ORDER", "BY"]) {
-            return self.expected_token_error("ORDER BY, as in ROW_NUMBER() OVER (PARTITION BY .. ORDER BY ..)");
-        }
-        while over.order_by.is_empty() || self.eat_symbol(",") {
+        self.expect_in_over(&["ORDER", "BY"])?;
+        while order_by.is_empty() || self.eat_symbol(",") {
             let value = self.parse_expression()?;
             let is_descending = !self.eat_word("ASC") && self.eat_word("DESC");
             // As in PostgreSQL, `NULL` sorts as the largest value by default.
             let nulls_first =
                 self.eat_words(&["NULLS", "FIRST"]) || (!self.eat_words(&["NULLS", "LAST"]) && is_descending);
-            over.order_by.push((value, SortKey { is_descending, nulls_first }));
+            order_by.push((value, SortKey { is_descending, nulls_first }));
         }
-        self.expect_symbol(")")?;
-        Ok(ExpressionKind::RowNumber(Box::new(over)))
+        let kind = if is_aggregate {
+            let preceding = self.parse_frame()?;
+            ExpressionKind::OverAggregate(Box::new(OverAggregate { call, partition_by, order_by, preceding }))
+        } else {
+            ExpressionKind::RowNumber(Box::new(RowNumber { partition_by, order_by, max_rank: None }))
+        };
+        if self.eat_symbol(")") { Ok(kind) } else { error_at(self.token_pos(), UNSUPPORTED_WINDOW_FUNCTION) }
+    }
+
+    /// Parses `ROWS n PRECEDING` or `ROWS BETWEEN n PRECEDING AND CURRENT ROW`, and returns `n`.
+    fn parse_frame(&mut self) -> Result<u64> {
+        self.expect_in_over(&["ROWS"])?;
+        let end: &[&str] =
+            if self.eat_word("BETWEEN") { &["PRECEDING", "AND", "CURRENT", "ROW"] } else { &["PRECEDING"] };
+        if !matches!(self.peek(), TokenType::Integer(_)) {
+            return error_at(self.token_pos(), UNSUPPORTED_WINDOW_FUNCTION);
+        }
+        let preceding = self.expect_integer()?;
+        self.expect_in_over(end)?;
+        Ok(preceding)
+    }
+
+    /// Consumes `words`, or fails with the supported forms of `OVER`.
+    fn expect_in_over(&mut self, words: &[&str]) -> Result<()> {
+        if self.eat_words(words) { Ok(()) } else { error_at(self.token_pos(), UNSUPPORTED_WINDOW_FUNCTION) }
     }
 }
 

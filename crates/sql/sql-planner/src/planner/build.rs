@@ -23,9 +23,11 @@ use types::Timestamp;
 
 mod changes;
 mod indexed_groups;
+mod over_aggregation;
 mod partitioning;
 mod ranking;
 mod subqueries;
+mod temporal_join;
 #[cfg(test)]
 mod tests;
 mod unbounded_join;
@@ -235,25 +237,34 @@ impl PlanTopologyBuilder<'_> {
     fn build_relation(&mut self, relation: &Relation) -> StreamOrTable {
         match &relation.node {
             RelationNode::Source(source, used) => self.build_source(source, used),
+            RelationNode::Join(join) if matches!(join.strategy, JoinStrategy::Temporal) => {
+                self.build_temporal_join(join)
+            }
             RelationNode::Join(join) => self.build_join(join),
             RelationNode::LatestWindowPerKey(windows) => self.build_latest_window_table(windows),
             RelationNode::Queries(plans) => self.build_union(plans),
             RelationNode::KeyedUnion(plans) => self.build_keyed_union(plans),
             RelationNode::Distinct(all) => self.build_distinct(all),
             RelationNode::Ranking(ranking) => self.build_ranking(ranking),
+            RelationNode::OverAggregation(over) => self.build_over_aggregation(over),
             RelationNode::UnboundedJoin(join) => self.build_unbounded_join(join, relation.is_table),
             RelationNode::Subquery(subquery) => self.build_subquery(subquery),
         }
     }
 
-    fn build_source(&mut self, source: &Arc<Source>, used: &[bool]) -> StreamOrTable {
+    /// Returns the decoded records of a stream or table.
+    fn read_source(&self, source: &Arc<Source>, used: &[bool]) -> RowStream {
         let reader = SourceReader::new(source.clone(), used.to_vec());
         let topic = self.topology.stream::<Vec<u8>, Option<Vec<u8>>>(&source.topic);
-        let mut events: RowStream = topic.try_decode(move |raw| {
+        topic.try_decode(move |raw| {
             check_record_size(raw)?;
             reader.fetch_schemas(raw).map_err(|error| TaskError::Unavailable(error.into()))?;
             reader.read(raw).map(Some).ok_or_else(|| unreadable(reader.unreadable_reason(raw.key, raw.value)))
-        });
+        })
+    }
+
+    fn build_source(&mut self, source: &Arc<Source>, used: &[bool]) -> StreamOrTable {
+        let mut events = self.read_source(source, used);
         // Repartition before the join. The source topic is partitioned by key bytes that include a schema ID, while the
         // other side of the join is partitioned by the JSON form of the key, so equal keys can be in different
         // partitions. Calling `select_key` makes the streams library repartition the records.

@@ -1,10 +1,10 @@
 //! Describes a query plan for `EXPLAIN`. Each step is one line, and its inputs are indented below it.
 
-use crate::ast::JoinKind;
+use crate::ast::{JoinKind, SortKey};
 use crate::expr::Expr;
 use crate::planner::plan::Plan;
 use crate::planner::query::PersistentQuery;
-use crate::planner::relation::{JoinStrategy, Ranking, Relation, RelationNode, SubqueryLookup};
+use crate::planner::relation::{JoinStrategy, OverAggregation, Ranking, Relation, RelationNode, SubqueryLookup};
 
 impl PersistentQuery {
     /// Describes the query's steps, with their columns and predicates. The text is for people, and may change between
@@ -101,6 +101,7 @@ impl Relation {
                 let strategy = match &join.strategy {
                     JoinStrategy::Streams(within) => format!("within ({:?}, {:?})", within.before, within.after),
                     JoinStrategy::StreamTable => "by table lookup".to_owned(),
+                    JoinStrategy::Temporal => "as of event time".to_owned(),
                     JoinStrategy::TableTable => "by primary key".to_owned(),
                     JoinStrategy::ForeignKey => "by foreign key".to_owned(),
                 };
@@ -110,6 +111,7 @@ impl Relation {
                 self.describe_join(join.kind, "without a time bound", &join.key_exprs, join.condition.as_ref())
             }
             RelationNode::Ranking(ranking) => describe_ranking(ranking),
+            RelationNode::OverAggregation(over) => describe_over_aggregation(over, &self.column_names()),
             RelationNode::LatestWindowPerKey(_) => "Latest window of each key".to_owned(),
             RelationNode::Distinct(_) => "Distinct".to_owned(),
             RelationNode::Subquery(subquery) => match &subquery.lookup {
@@ -135,8 +137,23 @@ impl Relation {
 fn describe_ranking(ranking: &Ranking) -> String {
     let names = ranking.input.column_names();
     let (partition, order) = names[ranking.result_width..].split_at(ranking.partition_width);
-    let order = order.iter().zip(&ranking.sort_keys);
+    format!("Top {}: {}", ranking.max_rank, describe_order(&partition.join(", "), order, &ranking.sort_keys))
+}
+
+/// `names` holds the names of the input's columns, followed by those of the results.
+fn describe_over_aggregation(over: &OverAggregation, names: &[String]) -> String {
+    let calls: Vec<String> = over.aggregates.iter().map(|call| call.to_sql(names)).collect();
+    let results = over.results.iter().zip(&names[over.input.columns.len()..]);
+    let results: Vec<String> = results.map(|(value, name)| format!("{} AS {name}", value.to_sql(&calls))).collect();
+    let order: Vec<String> = over.frame.order_by.iter().map(|by| by.to_sql(names)).collect();
+    let order = describe_order(&Expr::list_to_sql(&over.frame.partition_by, names), &order, &over.frame.sort_keys);
+    let filter = over.filter.as_ref().map(|test| format!(" where {}", test.to_sql(names))).unwrap_or_default();
+    format!("Aggregate over {} preceding rows: {} {order}{filter}", over.frame.preceding, results.join(", "))
+}
+
+fn describe_order(partition: &str, order: &[String], sort_keys: &[SortKey]) -> String {
+    let order = order.iter().zip(sort_keys);
     let order: Vec<String> =
         order.map(|(name, key)| format!("{name} {}", if key.is_descending { "DESC" } else { "ASC" })).collect();
-    format!("Top {}: partition by [{}] order by [{}]", ranking.max_rank, partition.join(", "), order.join(", "))
+    format!("partition by [{partition}] order by [{}]", order.join(", "))
 }

@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 mod groups;
 
+pub(crate) use groups::compile_aggregates;
 use groups::{has_aggregate, plan_grouped};
 
 /// The line of a state layout that marks a grouping with a value index.
@@ -188,8 +189,10 @@ fn plan_select(relation: Relation, sources: &dyn SourceResolver, select: &Select
     let of_rows = items.0.iter_mut().map(|(_, _, item)| item).filter(|_| !is_grouped);
     let relation = relation.with_subqueries(sources, filter.iter_mut().chain(of_rows))?;
     let mut compiler = Compiler::new(&relation.columns, types, clock);
-    let filter = filter.as_ref().map(|filter| compiler.compile_condition(filter)).transpose()?;
-    let partition = compile_partition_by(&mut compiler, &relation, select)?;
+    let mut filter = filter.as_ref().map(|filter| compiler.compile_condition(filter)).transpose()?;
+    let of_rows = items.0.iter_mut().map(|(_, _, item)| item).filter(|_| !is_grouped);
+    let relation = relation.with_over_aggregates(sources, &mut filter, of_rows)?;
+    let partition = compile_partition_by(&mut Compiler::new(&relation.columns, types, clock), &relation, select)?;
     if is_grouped {
         return plan_grouped(sources, select, relation, filter, items, is_persistent);
     }
@@ -327,7 +330,7 @@ impl WildcardContext<'_> {
     /// Appends the columns that `*` expands to.
     fn expand_wildcard(&self, pos: usize, table: Option<&str>, named: &mut Vec<(usize, Option<String>, Expression)>) {
         let columns = &self.relation.columns;
-        let is_join = matches!(self.relation.node, RelationNode::Join(..));
+        let is_join = matches!(self.relation.node, RelationNode::Join(..)) && !self.relation.is_standard_join();
         let is_match = |column: &&Column| {
             let is_table = table.is_none_or(|table| column.table == table);
             // In a transient query, `*` also includes the `WINDOWSTART` and `WINDOWEND` columns.
@@ -359,8 +362,7 @@ impl WildcardContext<'_> {
             }
         }
         for column in &found {
-            // An unbounded join adds the source's name only to the names that would otherwise be duplicates.
-            let is_duplicate = matches!(self.relation.node, RelationNode::UnboundedJoin(_))
+            let is_duplicate = self.relation.is_standard_join()
                 && found.iter().any(|other| other.name == column.name && other.table != column.table);
             let name = match (is_join || is_duplicate) && !column.table.is_empty() {
                 true => format!("{}_{}", column.table, column.name),
@@ -381,7 +383,7 @@ impl WildcardContext<'_> {
             Written::Column { table, name } => {
                 let columns = &self.relation.columns;
                 let name = stored_name(name, |name| columns.iter().any(|column| column.name == name)).into_owned();
-                let is_twice = !matches!(self.relation.node, RelationNode::UnboundedJoin(_))
+                let is_twice = !self.relation.is_standard_join()
                     && columns.iter().filter(|column| column.name == name).count() > 1;
                 Some(match table {
                     Some(table) if is_twice && !table.is_empty() => format!("{table}_{name}"),

@@ -8,15 +8,18 @@ use crate::formats::{Format, SerdeLayout};
 use crate::planner::plan::Plan;
 use crate::source::{KeyWindowType, PSEUDO_COLUMNS, Source};
 use conditions::{JoinConditions, combine_with_and};
+pub(crate) use over_aggregation::OverAggregation;
 pub(crate) use ranking::Ranking;
 use std::sync::Arc;
 pub(crate) use subqueries::{Subquery, SubqueryLookup};
 pub(crate) use unbounded_join::UnboundedJoin;
 
 mod conditions;
+mod over_aggregation;
 mod queries;
 mod ranking;
 mod subqueries;
+mod temporal_join;
 mod unbounded_join;
 
 /// A stream or table of rows with named columns.
@@ -42,6 +45,7 @@ pub(crate) enum RelationNode {
     Join(Box<JoinedRelation>),
     UnboundedJoin(Box<UnboundedJoin>),
     Ranking(Box<Ranking>),
+    OverAggregation(Box<OverAggregation>),
     /// The union of the rows of these queries.
     Queries(Vec<Plan>),
     /// The latest window of each key of a windowed table.
@@ -62,6 +66,8 @@ pub(crate) enum JoinStrategy {
     Streams(WithinClause),
     /// Stream-table join: each record is matched with the table's current row.
     StreamTable,
+    /// Stream-table join in which each record is matched with the version of the row at the record's event time.
+    Temporal,
     /// Table-table join on the primary key.
     TableTable,
     /// Table-table join on a foreign key.
@@ -161,11 +167,24 @@ impl Relation {
                     format!("duplicate source name {alias}; add an alias: JOIN {alias} b"),
                 );
             }
+            if let Some(time) = &join.source.as_of {
+                relation = relation.join_temporal(sources, join, right, time)?;
+                continue;
+            }
             let is_unbounded = join.within.is_none() && (sources.is_view() || (!relation.is_table && !right.is_table));
             let join_with = if is_unbounded { Relation::join_unbounded } else { Relation::join };
             relation = join_with(relation, sources, join, right)?;
         }
         Ok(relation)
+    }
+
+    /// Returns whether the relation is a join that ksqlDB does not have. Such a join does not add the names of its
+    /// sources to the names of result columns, except to tell apart the columns of `*`.
+    pub(crate) fn is_standard_join(&self) -> bool {
+        match &self.node {
+            RelationNode::Join(join) => matches!(join.strategy, JoinStrategy::Temporal),
+            node => matches!(node, RelationNode::UnboundedJoin(_)),
+        }
     }
 
     /// Returns whether the records are keyed by exactly these expressions, in this order.
@@ -353,6 +372,7 @@ impl Relation {
             // Subqueries in `FROM` have already marked their own sources.
             RelationNode::Queries(_) | RelationNode::KeyedUnion(_) | RelationNode::Distinct(_) => {}
             RelationNode::Ranking(_) => {}
+            RelationNode::OverAggregation(over) => over.mark_used_columns(needed),
             RelationNode::Subquery(subquery) => subquery.mark_used_columns(needed),
             RelationNode::UnboundedJoin(join) => join.mark_used_columns(needed),
             RelationNode::LatestWindowPerKey(windows) => {
@@ -390,6 +410,7 @@ impl Relation {
             RelationNode::Join(join) => vec![&join.left, &join.right],
             RelationNode::UnboundedJoin(join) => join.sides.iter().collect(),
             RelationNode::Ranking(ranking) => vec![&ranking.input],
+            RelationNode::OverAggregation(over) => vec![&over.input],
             RelationNode::Subquery(subquery) => vec![&subquery.outer, &subquery.inner],
         }
     }
@@ -407,7 +428,7 @@ impl Relation {
     pub(crate) fn is_triggered_by_topic(&self, topic: &str) -> bool {
         match &self.node {
             RelationNode::Source(source, _) => source.topic == topic,
-            RelationNode::Join(join) if matches!(join.strategy, JoinStrategy::StreamTable) => {
+            RelationNode::Join(join) if matches!(join.strategy, JoinStrategy::StreamTable | JoinStrategy::Temporal) => {
                 join.left.is_triggered_by_topic(topic)
             }
             RelationNode::Subquery(subquery) => subquery.outer.is_triggered_by_topic(topic),
@@ -447,6 +468,7 @@ impl Relation {
             RelationNode::LatestWindowPerKey(windows) => windows.describe_state(text),
             RelationNode::UnboundedJoin(join) => join.sides.iter().for_each(|side| side.describe_state(text)),
             RelationNode::Ranking(ranking) => ranking.input.describe_state(text),
+            RelationNode::OverAggregation(over) => over.describe_state(text),
             RelationNode::Join(join) => {
                 join.left.describe_state(text);
                 join.right.describe_state(text);

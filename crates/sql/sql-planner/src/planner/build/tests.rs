@@ -108,6 +108,67 @@ fn top_n_of_a_stream_or_table_equals_the_batch_result() {
     }
 }
 
+/// Rows that tie in `ORDER BY` are equal here, so the batch result does not depend on their order.
+#[test]
+fn aggregates_over_frames_equal_the_batch_result() {
+    for (source, preceding) in [("s", 0), ("s", 3), ("t", 1), ("t", 2)] {
+        let sum = format!("SUM(v) OVER (PARTITION BY g ORDER BY v DESC ROWS {preceding} PRECEDING)");
+        let max = "MAX(v) OVER (PARTITION BY g ORDER BY v DESC ROWS BETWEEN 2 PRECEDING AND CURRENT ROW)";
+        let select = format!("SELECT g AS a, {sum} AS b, 10 * v + {max} AS c FROM {source} WHERE v <> 3");
+        check_view(&select, |events, rows| {
+            let mut results = Vec::new();
+            for (group, mut values) in sorted_groups(if source == "s" { events } else { rows }) {
+                values.retain(|value| *value != 3);
+                for (at, value) in values.iter().enumerate() {
+                    let sum = values[at.saturating_sub(preceding)..=at].iter().sum::<i64>();
+                    results.push([group, Some(sum), Some(10 * value + values[at.saturating_sub(2)])]);
+                }
+            }
+            results
+        });
+    }
+}
+
+/// The shape of Nexmark's q6: a frame over the first row of each group, whose updates move it within the partition.
+#[test]
+fn aggregate_over_a_ranking_equals_the_batch_result() {
+    let ranked = "SELECT *, ROW_NUMBER() OVER (PARTITION BY g ORDER BY v DESC) AS rn FROM t";
+    let sum = "SUM(v) OVER (ORDER BY v, g NULLS FIRST ROWS 1 PRECEDING)";
+    check_view(&format!("SELECT g AS a, v AS b, {sum} AS c FROM ({ranked}) WHERE rn <= 1"), |_, rows| {
+        let mut best: Vec<_> = sorted_groups(rows).into_iter().map(|(group, values)| (values[0], group)).collect();
+        best.sort_unstable();
+        let sum = |at: usize| best[at.saturating_sub(1)..=at].iter().map(|(value, _)| value).sum::<i64>();
+        best.iter().enumerate().map(|(at, (value, group))| [*group, Some(*value), Some(sum(at))]).collect()
+    });
+}
+
+#[test]
+fn row_in_the_middle_of_a_partition_updates_only_the_frames_that_reach_it() {
+    let statement = "CREATE MATERIALIZED VIEW m AS SELECT v, SUM(v) OVER (ORDER BY v ROWS 2 PRECEDING) AS n FROM s";
+    let topology = start_query(&mut declare_sources(), statement).topology("test");
+    let mut driver = TestDriver::new(&topology.expect("the topology should build"));
+    let mut insert = |value: i64| {
+        let record = TestRecord { value: Some(format!(r#"{{"v":{value}}}"#).into_bytes()), ..TestRecord::default() };
+        driver.pipe_record("s", record).expect("the record should be processed");
+        let values = driver.read_records("M").into_iter().filter_map(|record| record.value);
+        values.map(|value| String::from_utf8_lossy(&value).into_owned()).collect::<Vec<_>>()
+    };
+    (0..20).for_each(|number| assert_eq!(insert(10 * number).len(), 1));
+    assert_eq!(insert(25), [r#"{"V":25,"N":55}"#, r#"{"V":30,"N":75}"#, r#"{"V":40,"N":95}"#]);
+}
+
+#[test]
+fn explain_shows_frames_and_temporal_joins() {
+    let statement = "EXPLAIN CREATE MATERIALIZED VIEW m AS \
+        SELECT MAX(t.v) OVER (PARTITION BY s.g ORDER BY s.v DESC ROWS 2 PRECEDING) AS n \
+        FROM s JOIN t FOR SYSTEM_TIME AS OF s.ROWTIME ON s.k = t.k WHERE s.v > t.v";
+    let Ok(StatementOutcome::Done(text)) = declare_sources().execute(statement) else { panic!("{statement} failed") };
+    let steps: Vec<&str> = text.lines().skip(1).take(3).map(str::trim).collect();
+    let frame = "Aggregate over 2 preceding rows: MAX(T.V) AS frame 1 partition by [S.G] order by [S.V DESC] \
+        where (S.V > T.V)";
+    assert_eq!(steps, ["Project: frame 1 AS N", frame, "Inner join as of event time: S.K = T.K"]);
+}
+
 #[test]
 fn unbounded_joins_equal_the_batch_result() {
     for (kind, keeps_left, keeps_right) in

@@ -3,7 +3,7 @@
 use super::{GroupByStep, Plan, SelectList, VALUE_INDEX_LAYOUT, empty_row, position_to_index};
 use crate::aggregates::{self, AggregateCall, ValueIndex};
 use crate::ast::{Emit, Expression, ExpressionKind as Written, Select, WindowKind};
-use crate::compile::{CallResolver, Compiler, cast_to};
+use crate::compile::{CallResolver, Column, Compiler, cast_to};
 use crate::decimal::MAX_PRECISION;
 use crate::error::{Result, SqlError, error_at};
 use crate::expr::{ComparisonOp, Expr, ExprKind};
@@ -189,6 +189,26 @@ impl CallResolver for GroupCompiler<'_> {
             ),
         )
     }
+}
+
+/// Compiles aggregate calls over `columns`, for an operator that never retracts a row. Returns the aggregates to
+/// compute, and for each call its value in terms of a row that holds the results of those aggregates.
+pub(crate) fn compile_aggregates(
+    sources: &dyn SourceResolver,
+    columns: &[Column],
+    calls: &[Expression],
+) -> Result<(Vec<AggregateCall>, Vec<Expr>)> {
+    let mut grouping =
+        GroupCompiler { group_exprs: &[], aggregates: Vec::new(), sources, has_window: false, is_table: false };
+    let mut values = Vec::new();
+    for call in calls {
+        let mut compiler = Compiler::new(columns, sources.types(), sources.clock());
+        compiler.call_resolver = Some(&mut grouping);
+        let mut value = compiler.compile(call)?;
+        value.remove_leading_columns(grouping.first_aggregate_index());
+        values.push(value);
+    }
+    Ok((grouping.aggregates, values))
 }
 
 /// Compiles the grouping expressions.

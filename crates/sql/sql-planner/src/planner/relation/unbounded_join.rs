@@ -3,7 +3,7 @@
 use super::conditions::{JoinConditions, combine_with_and};
 use super::{Relation, RelationNode, SourceResolver};
 use crate::ast::{Join, JoinKind};
-use crate::compile::{Column, ColumnRole};
+use crate::compile::Column;
 use crate::error::Result;
 use crate::expr::{Expr, ExprKind};
 use crate::formats::{Format, SerdeLayout};
@@ -30,11 +30,7 @@ impl Relation {
         if let Some(condition) = condition.as_mut().filter(|_| sources.is_view()) {
             condition.use_three_valued_logic_in_condition();
         }
-        let as_value = |column: &Column| match column.role {
-            ColumnRole::Key => Column { role: ColumnRole::Value, ..column.clone() },
-            _ => column.clone(),
-        };
-        let columns = self.columns.iter().chain(&right.columns).map(as_value).collect();
+        let columns = self.columns.iter().chain(&right.columns).map(Column::without_key_role).collect();
         // An outer join withdraws an unmatched row when a match arrives, which only a table can express.
         let is_table = self.is_table || right.is_table || join.kind != JoinKind::Inner;
         // The key of such a table identifies a pair of rows. No column holds it.

@@ -1,0 +1,148 @@
+//! Aggregates over a sliding frame of rows: `SUM(x) OVER (PARTITION BY .. ORDER BY .. ROWS n PRECEDING)`.
+//!
+//! The result of each such call is appended to the input rows as a column. Calls with equal `OVER` clauses share one
+//! operator.
+
+use super::{Relation, RelationNode, SourceResolver};
+use crate::aggregates::AggregateCall;
+use crate::ast::{Expression, ExpressionKind as Written, OverAggregate, SortKey};
+use crate::compile::{Column, ColumnRole, Compiler};
+use crate::error::{Result, error_at};
+use crate::expr::Expr;
+use crate::formats::{Format, SerdeLayout};
+use crate::planner::plan::compile_aggregates;
+
+/// Maximum `n` in `ROWS n PRECEDING`. One change can affect `n + 1` frames of `n + 1` rows each.
+const MAX_PRECEDING_ROWS: usize = 250;
+/// Maximum number of different `OVER` clauses in one `SELECT`. Each adds a level of nesting to the plan, state stores
+/// and a repartition topic.
+const MAX_FRAMES: usize = 10;
+
+/// A compiled `OVER` clause.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Frame {
+    pub(crate) partition_by: Vec<Expr>,
+    pub(crate) order_by: Vec<Expr>,
+    pub(crate) sort_keys: Vec<SortKey>,
+    /// The number of rows before the current row that belong to its frame.
+    pub(crate) preceding: usize,
+}
+
+/// The rows of the input, each followed by the results of aggregates over its frame.
+#[derive(Debug)]
+pub(crate) struct OverAggregation {
+    pub(crate) input: Relation,
+    /// The `WHERE` clause, which applies before the frames are formed.
+    pub(crate) filter: Option<Expr>,
+    pub(crate) frame: Frame,
+    pub(crate) aggregates: Vec<AggregateCall>,
+    /// The appended columns. They are computed from a row that holds the result of each of `aggregates`.
+    pub(crate) results: Vec<Expr>,
+}
+
+/// Replaces each aggregate with `OVER` by a reference to its result column, and appends its position, the name of that
+/// column and its definition to `found`. A lambda is skipped, because its parameters are not columns of the input.
+fn extract_calls(expression: &mut Expression, found: &mut Vec<(usize, String, OverAggregate)>) {
+    match &expression.kind {
+        Written::OverAggregate(over) => {
+            let name = format!("frame {}", found.len() + 1);
+            found.push((expression.pos, name.clone(), (**over).clone()));
+            expression.kind = Written::Column { table: Some(String::new()), name };
+        }
+        Written::Lambda { .. } => {}
+        _ => expression.for_each_child_mut(&mut |part| extract_calls(part, found)),
+    }
+}
+
+impl Relation {
+    /// Replaces the aggregates with `OVER` in these expressions with columns, and adds those columns to the relation.
+    /// If there are any, the relation also takes over `filter`.
+    pub(crate) fn with_over_aggregates<'e>(
+        mut self,
+        sources: &dyn SourceResolver,
+        filter: &mut Option<Expr>,
+        expressions: impl Iterator<Item = &'e mut Expression>,
+    ) -> Result<Relation> {
+        let mut found = Vec::new();
+        expressions.for_each(|expression| extract_calls(expression, &mut found));
+        let mut frames: Vec<(Frame, Vec<(String, Expression)>)> = Vec::new();
+        for (at, name, over) in found {
+            let frame = self.compile_frame(sources, at, &over)?;
+            if let Some((_, calls)) = frames.iter_mut().find(|(known, _)| *known == frame) {
+                calls.push((name, over.call));
+            } else if frames.len() < MAX_FRAMES {
+                frames.push((frame, vec![(name, over.call)]));
+            } else {
+                return error_at(
+                    at,
+                    format!("a continuous SELECT can have at most {MAX_FRAMES} different OVER clauses"),
+                );
+            }
+        }
+        for (frame, calls) in frames {
+            self = self.with_frame(sources, filter.take(), frame, calls)?;
+        }
+        Ok(self)
+    }
+
+    fn compile_frame(&self, sources: &dyn SourceResolver, at: usize, over: &OverAggregate) -> Result<Frame> {
+        let Some(preceding) = usize::try_from(over.preceding).ok().filter(|rows| *rows <= MAX_PRECEDING_ROWS) else {
+            return error_at(at, format!("the frame of a continuous query is at most {MAX_PRECEDING_ROWS} PRECEDING"));
+        };
+        let mut compiler = Compiler::new(&self.columns, sources.types(), sources.clock());
+        Ok(Frame {
+            partition_by: over.partition_by.iter().map(|by| compiler.compile(by)).collect::<Result<_>>()?,
+            order_by: over.order_by.iter().map(|(by, _)| compiler.compile(by)).collect::<Result<_>>()?,
+            sort_keys: over.order_by.iter().map(|(_, sort_key)| *sort_key).collect(),
+            preceding,
+        })
+    }
+
+    /// Appends a column for each of `calls`, which are pairs of a column name and an aggregate call.
+    fn with_frame(
+        mut self,
+        sources: &dyn SourceResolver,
+        mut filter: Option<Expr>,
+        mut frame: Frame,
+        calls: Vec<(String, Expression)>,
+    ) -> Result<Relation> {
+        let (names, calls): (Vec<String>, Vec<Expression>) = calls.into_iter().unzip();
+        let (mut aggregates, results) = compile_aggregates(sources, &self.columns, &calls)?;
+        if sources.is_view() {
+            filter.iter_mut().for_each(Expr::use_three_valued_logic_in_condition);
+            let arguments = aggregates.iter_mut().flat_map(|call| &mut call.arguments);
+            arguments.chain(&mut frame.partition_by).chain(&mut frame.order_by).for_each(Expr::use_three_valued_logic);
+        }
+        if let (RelationNode::UnboundedJoin(join), Some(filter)) = (&mut self.node, &filter) {
+            join.push_down(filter);
+        }
+        let mut columns: Vec<Column> = self.columns.iter().map(Column::without_key_role).collect();
+        for (name, result) in names.into_iter().zip(&results) {
+            columns.push(Column { table: String::new(), name, sql_type: result.ty.clone(), role: ColumnRole::Pseudo });
+        }
+        let (key, first_source) = (SerdeLayout::for_keys(Format::None, Vec::new()), self.first_source.clone());
+        let aggregation = OverAggregation { input: self, filter, frame, aggregates, results };
+        let node = RelationNode::OverAggregation(Box::new(aggregation));
+        // A change of one row changes the results of later rows, which only a table can express. No column holds its
+        // key.
+        Ok(Relation { node, columns, is_table: true, key, window: None, keys: vec![Vec::new()], first_source })
+    }
+}
+
+impl OverAggregation {
+    /// Marks the columns that must be decoded. `needed` has one flag for each input column and each result.
+    pub(super) fn mark_used_columns(&mut self, needed: &[bool]) {
+        let mut needed = needed[..self.input.columns.len()].to_vec();
+        let arguments = self.aggregates.iter().flat_map(|call| &call.arguments);
+        for one in arguments.chain(&self.filter).chain(&self.frame.partition_by).chain(&self.frame.order_by) {
+            one.for_each_column(&mut |at| needed[at] = true);
+        }
+        self.input.mark_used_columns(&needed);
+    }
+
+    pub(super) fn describe_state(&self, text: &mut String) {
+        self.input.describe_state(text);
+        let calls: Vec<String> = self.aggregates.iter().map(AggregateCall::describe).collect();
+        text.push_str(&format!("frames: {}\n", calls.join(", ")));
+    }
+}
