@@ -11,7 +11,7 @@ use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
 use hyper::{Method, Request, Response, StatusCode, Uri};
-use network::{HttpClient, TlsClient, TlsSettings};
+use network::{HttpClient, HttpError, TlsClient, TlsSettings};
 use serde_json::Value;
 use std::fmt::Display;
 use std::net::IpAddr;
@@ -38,11 +38,13 @@ pub struct StatementError {
     pub message: String,
     /// The byte offset in the statement at which the error is, and the message without that position.
     pub position: Option<(usize, String)>,
+    /// Whether no connection could be opened. The server has then not received the statement.
+    pub is_unreachable: bool,
 }
 
 impl StatementError {
     fn new(message: impl Display) -> StatementError {
-        StatementError { message: message.to_string(), position: None }
+        StatementError { message: message.to_string(), position: None, is_unreachable: false }
     }
 }
 
@@ -112,7 +114,10 @@ impl SqlServer {
         }
         let request = request.body(body).map_err(|error| self.error(error))?;
         let response = HttpClient::<String>::new(self.tls.clone()).send(request).await;
-        let response = response.map_err(|error| self.error(error))?;
+        let response = response.map_err(|error| StatementError {
+            is_unreachable: matches!(error, HttpError::Connect(_)),
+            ..self.error(error)
+        })?;
         if response.status() == StatusCode::OK { Ok(response.into_body()) } else { Err(self.rejection(response).await) }
     }
 
@@ -129,8 +134,8 @@ impl SqlServer {
         }
         let offset = error["position"].as_u64().and_then(|offset| usize::try_from(offset).ok());
         StatementError {
-            message: message.to_owned(),
             position: offset.zip(error["reason"].as_str().map(str::to_owned)),
+            ..StatementError::new(message)
         }
     }
 

@@ -8,11 +8,11 @@ mod rows;
 
 use cli_common::output::Failure;
 use cli_common::sql::ShellArgs;
-use cli_common::sql_client::{SqlServer, find_server};
+use cli_common::sql_client::SqlServer;
 use copy::CopyToFile;
 use local::LocalSession;
 use prompt::{Prompt, PromptInput};
-use remote::RemoteSession;
+use remote::{RemoteSession, ServerDiscovery};
 use sql_planner::SqlError;
 use std::io::{self, IsTerminal, Read};
 use std::path::Path;
@@ -84,10 +84,15 @@ fn read_stdin() -> io::Result<String> {
     io::stdin().lock().read_to_string(&mut text).map(|_| text)
 }
 
+/// Returns whether a statement in `input` changes streams, tables or queries.
+fn has_change(input: &str) -> bool {
+    sql_planner::split_statements(input).iter().any(|(_, statement)| sql_planner::is_change(statement))
+}
+
 impl Shell {
     async fn connect(command: &ShellArgs) -> Result<Shell, Failure> {
         let connection = &command.connection;
-        let remote = |server| Shell::Remote(Box::new(RemoteSession::new(server, connection)));
+        let remote = |server, discovery| Shell::Remote(Box::new(RemoteSession::new(server, discovery, connection)));
         let local = |client| {
             let session = LocalSession::new(client, connection, command.schema_registry.as_deref());
             session.map(|session| Shell::Local(Box::new(session)))
@@ -96,19 +101,19 @@ impl Shell {
             return local(connection.connect().await?);
         }
         let settings = connection.load_client_config()?;
-        let config = |name: &str| settings.get(name).map(str::to_owned);
+        let config = move |name: &str| settings.get(name).map(str::to_owned);
         let credentials = match connection.client_security()? {
             Some(security) => security.credentials().await.map_err(Failure::msg)?,
             None => None,
         };
         if let Some(url) = &command.server {
-            return SqlServer::new(url, &config, credentials.as_ref()).map(remote);
+            return SqlServer::new(url, &config, credentials.as_ref()).map(|server| remote(server, None));
         }
-        let client = connection.connect().await?;
-        let found = find_server(&client, &config, credentials.as_ref()).await;
+        let discovery = ServerDiscovery { client: connection.connect().await?, config: Box::new(config), credentials };
+        let found = discovery.find().await;
         match found {
-            Ok(Some(server)) => Ok(remote(server)),
-            Ok(None) => local(client),
+            Ok(Some(server)) => Ok(remote(server, Some(discovery))),
+            Ok(None) => local(discovery.client),
             Err(failure) => Err(Failure::msg(format!(
                 "{}. Pass --server URL to choose a server, or --local to query topics without the cluster's streams \
                  and tables",
@@ -142,7 +147,7 @@ impl Shell {
                 Err(Failure::Message(sentence)) => eprintln!("{sentence}"),
                 outcome => outcome?,
             }
-            if sql_planner::split_statements(&text).iter().any(|(_, statement)| sql_planner::is_change(statement)) {
+            if has_change(&text) {
                 prompt.set_names(self.names().await);
             }
         }
@@ -165,7 +170,10 @@ impl Shell {
             .map_err(|error| Failure::msg(format!("failed to install a signal handler: {error}")))?;
         let outcome = tokio::select! {
             outcome = self.run_statements(input) => outcome,
-            _ = interrupt.recv() => Err(Failure::msg("statement canceled")),
+            _ = interrupt.recv() => Err(Failure::msg(match has_change(input) {
+                true => "statement canceled; a change that was already submitted can still take effect",
+                false => "statement canceled",
+            })),
         };
         // Let the connection of an abandoned statement close before the prompt blocks this thread.
         tokio::task::yield_now().await;

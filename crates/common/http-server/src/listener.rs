@@ -20,6 +20,10 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// closing, so that their sessions and streams can be ended.
 const TCP_KEEPALIVE_IDLE_TIME: Duration = Duration::from_secs(60);
 
+/// The maximum number of unsent bytes in a socket's send buffer. Without this limit, a blocked write resumes only after
+/// the client has read more than a megabyte, so a client that reads slowly would exceed the write timeout.
+const MAX_UNSENT_BYTES: u32 = 128 << 10;
+
 /// The security settings and limits of a listener.
 #[derive(Clone, Debug, Default)]
 pub struct ListenerOptions {
@@ -192,6 +196,7 @@ impl Listener {
 fn configure_socket(socket: &tokio::net::TcpStream) -> io::Result<()> {
     // Without TCP_NODELAY, each chunk of a response would wait for the acknowledgment of the previous one.
     socket.set_nodelay(true)?;
+    SockRef::from(socket).set_tcp_notsent_lowat(MAX_UNSENT_BYTES)?;
     SockRef::from(socket).set_tcp_keepalive(
         &TcpKeepalive::new().with_time(TCP_KEEPALIVE_IDLE_TIME).with_interval(TCP_KEEPALIVE_IDLE_TIME / 6),
     )
@@ -219,5 +224,19 @@ pub(crate) fn resolve_address(address: &str) -> io::Result<Vec<SocketAddr>> {
             Ok(vec![(Ipv6Addr::UNSPECIFIED, port).into(), (Ipv4Addr::UNSPECIFIED, port).into()])
         }
         None => Ok(address.to_socket_addrs()?.collect()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{MAX_UNSENT_BYTES, SockRef, configure_socket};
+    use tokio::net::{TcpListener, TcpStream};
+
+    #[tokio::test]
+    async fn socket_limits_its_unsent_bytes() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        configure_socket(&socket).unwrap();
+        assert_eq!(SockRef::from(&socket).tcp_notsent_lowat().unwrap(), MAX_UNSENT_BYTES);
     }
 }

@@ -9,7 +9,7 @@ use crate::query_runner::{QueryRunner, QueryState};
 use crate::query_status::{ClusterQueryStatus, StatusReporter};
 use crate::registry::BuiltInRegistry;
 use crate::session::{EngineHandle, Session};
-use crate::shared_state::{EngineRequest, SharedEngineState};
+use crate::shared_state::{CatchUpRequests, EngineRequest, SharedEngineState};
 use crate::statements::CommandTopic;
 use crate::stored_state::StoredQuery;
 use crate::threads::QueryThreadPool;
@@ -81,6 +81,7 @@ impl Engine {
             bounded,
             cluster,
             stored_state: watch::Sender::new(None),
+            catch_up_requests: CatchUpRequests::default(),
             states: Mutex::default(),
             cluster_status: ClusterQueryStatus::default(),
         });

@@ -33,7 +33,6 @@ pub use bounded::QueryOptions;
 pub use clients::{postgres_limits, serve_postgres};
 pub use engine::{Engine, SessionFactory};
 pub use error::Error;
-pub use partitioning::partition_standalone_query;
 pub use permissions::{Authorizer, User};
 pub use query_feed::{QueryTimeouts, RowSink};
 pub use query_runner::{QueryRunner, QueryState, QuerySummary};

@@ -26,7 +26,7 @@ pub(crate) async fn choose_partitioning(client: &Client, query: &PersistentQuery
 /// # Errors
 ///
 /// Fails if the cluster rejects a request, or if the name of an internal topic would be too long.
-pub async fn partition_standalone_query(
+pub(crate) async fn partition_standalone_query(
     client: &Client,
     query: &PersistentQuery,
     application: &str,

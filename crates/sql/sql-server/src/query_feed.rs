@@ -1,8 +1,8 @@
 //! Feeds a continuous query (`EMIT CHANGES`) with the records of its topics.
 //!
-//! A query over several topics receives records in timestamp order, so a record is held back while another partition
-//! may still deliver an earlier one. This applies up to the end offsets that the topics had when the query started.
-//! Later records are processed as they arrive.
+//! A query that reads several topics or yields a table receives records in timestamp order, so a record is held back
+//! while another partition may still deliver an earlier one. This applies up to the end offsets that the topics had
+//! when the query started or last found an added partition. Later records are processed as they arrive.
 //!
 //! All buffers are bounded. When one is full, the partition is rewound to the first record that did not fit, and a
 //! partition that is ahead of the others is paused.
@@ -169,6 +169,14 @@ impl<'a> TransientQueryFeed<'a> {
         let Processor { local, partitions, .. } = &mut self.processor;
         for state in &partitions[known_count..] {
             local.track_added_partition(state.topic, state.partition);
+        }
+        if partitions.len() > known_count {
+            // Keys have moved, so the unread records of the old partitions must not follow those of the new ones.
+            for ((topic, partition), &index) in &self.partition_indexes {
+                let (_, end) = self.client.offset_range(topic, *partition, ISOLATION).await?;
+                partitions[index].end = end;
+                partitions[index].is_at_end = self.consumer.position(topic, *partition) >= Some(end);
+            }
         }
         self.next_metadata_refresh = Instant::now() + METADATA_INTERVAL;
         Ok(())

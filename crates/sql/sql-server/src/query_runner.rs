@@ -229,7 +229,8 @@ impl QueryRunner {
         self.running.contains_key(id)
     }
 
-    /// Pauses, resumes or terminates one query, or all queries if `id` is `None`. Returns the affected IDs.
+    /// Pauses, resumes or terminates one query, or all queries if `id` is `None`. Returns the affected IDs. Waits until
+    /// the offsets and internal topics of a terminated query have been deleted.
     ///
     /// # Errors
     ///
@@ -245,7 +246,9 @@ impl QueryRunner {
                 QueryControl::Pause => DesiredQueryState::Pause,
                 QueryControl::Resume => DesiredQueryState::Run,
                 QueryControl::Terminate => {
+                    let mut state = self.running[id].state.clone();
                     self.terminate_and_purge(id).await;
+                    while state.changed().await.is_ok() {}
                     continue;
                 }
             };

@@ -13,6 +13,7 @@ pub use statements::StatementResult;
 
 use crate::bounded::BoundedResources;
 use crate::error::Error;
+use crate::partitioning::partition_standalone_query;
 use crate::permissions::{Permissions, RECHECK_INTERVAL, User};
 use crate::query_feed::{self, QueryTimeouts};
 use crate::query_runner::QueryState;
@@ -169,8 +170,16 @@ impl Session {
         Ok(())
     }
 
-    /// Updates the catalog with the declarations made by other sessions.
+    /// Updates the catalog with the declarations that other sessions have made, on any node.
     pub(crate) async fn refresh_catalog(&mut self) {
+        if let Some(engine) = &self.engine {
+            engine.shared.catch_up().await;
+        }
+        self.load_local_catalog().await;
+    }
+
+    /// Updates the catalog with the declarations that this node has read so far.
+    async fn load_local_catalog(&mut self) {
         let Some(engine) = &mut self.engine else { return };
         let stored = engine.shared.stored_state().await;
         let is_fresh = |since: &Instant| self.permissions.is_none() || since.elapsed() < RECHECK_INTERVAL;
@@ -275,13 +284,23 @@ impl Session {
         self.topic_preparer().prepare_source_topic(source).await
     }
 
-    /// Creates a query's output topic, by default with as many partitions as its largest source.
+    /// Creates the output topic of a query that runs without a SQL server. Returns the query with the partitioning that
+    /// its sources need, and its application ID, which starts with `application`.
     ///
     /// # Errors
     ///
-    /// Fails if the cluster rejects the request or a source topic does not exist.
-    pub async fn create_output_topic(&self, query: &PersistentQuery) -> Result<(), Error> {
-        self.topic_preparer().prepare_result_topic(query).await
+    /// Fails if the cluster rejects a request, if a source topic does not exist, or if the query creates a view whose
+    /// topic has records that no earlier run of the same statement wrote.
+    pub async fn prepare_standalone_query(
+        &self,
+        query: &PersistentQuery,
+        application: &str,
+    ) -> Result<(Arc<PersistentQuery>, String), Error> {
+        let topics = self.topic_preparer();
+        let (query, application) = partition_standalone_query(&self.client, query, application).await?;
+        topics.check_topic_of_new_view(&query, Some(&application)).await?;
+        topics.prepare_result_topic(&query).await?;
+        Ok((query, application))
     }
 }
 

@@ -7,14 +7,29 @@ use crate::permissions::{Authorizer, Permissions, User};
 use crate::query_runner::{LocalQueryStatus, QueryState};
 use crate::query_status::ClusterQueryStatus;
 use crate::registry::BuiltInRegistry;
-use crate::stored_state::{StoredQuery, StoredState};
+use crate::stored_state::{COMMAND_TOPIC, StoredQuery, StoredState};
 use crate::time::now_millis;
 use parking_lot::Mutex;
 use schema_registry::ClusterConnectionConfig;
 use sql_planner::{Catalog, SchemaLookup};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tokio::sync::{oneshot, watch};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::sync::{Notify, oneshot, watch};
+
+/// How long a statement waits for its engine to read the changes of other engines.
+pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The progress of an engine's reads to the end of the command topic. Concurrent statements share one read.
+#[derive(Default)]
+pub(crate) struct CatchUpRequests {
+    pub(crate) requested: Notify,
+    /// The number of requests so far.
+    pub(crate) request_count: AtomicU64,
+    /// The number of requests that were made before the last finished read started.
+    pub(crate) served_count: watch::Sender<u64>,
+}
 
 /// A statement submitted to the engine, with the channel for its response.
 pub(crate) struct EngineRequest {
@@ -47,6 +62,7 @@ pub(crate) struct SharedEngineState {
     pub(crate) authorizer: Option<Arc<dyn Authorizer>>,
     /// The SQL state built by replaying the command topic. `None` until the topic has been loaded.
     pub(crate) stored_state: watch::Sender<Option<Arc<StoredState>>>,
+    pub(crate) catch_up_requests: CatchUpRequests,
     /// The status of each persistent query in this process. `None` until the queries have been started.
     pub(crate) states: Mutex<Option<BTreeMap<String, LocalQueryStatus>>>,
     /// The status that all engines have reported.
@@ -74,6 +90,18 @@ impl SharedEngineState {
         let mut stored = self.stored_state.subscribe();
         let read = stored.wait_for(Option::is_some).await.map(|stored| stored.clone());
         read.ok().flatten().expect("the sender is alive and the awaited value is set")
+    }
+
+    /// Waits until the SQL state includes every change that any engine has acknowledged. If the command topic is
+    /// unavailable, logs a warning and returns, so that statements such as `SHOW QUERIES` still work.
+    pub(crate) async fn catch_up(&self) {
+        let CatchUpRequests { requested, request_count, served_count } = &self.catch_up_requests;
+        let number = request_count.fetch_add(1, Ordering::SeqCst) + 1;
+        requested.notify_one();
+        let mut served_count = served_count.subscribe();
+        if tokio::time::timeout(CATCH_UP_TIMEOUT, served_count.wait_for(|count| *count >= number)).await.is_err() {
+            tracing::warn!("timed out reading {COMMAND_TOPIC}; using the last known streams, tables and queries");
+        }
     }
 
     /// Returns the persistent queries, each with its state in the cluster.

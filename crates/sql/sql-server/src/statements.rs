@@ -8,7 +8,7 @@
 mod plan_change;
 
 use crate::error::Error;
-use crate::shared_state::{CommandResult, EngineRequest, SharedEngineState};
+use crate::shared_state::{CATCH_UP_TIMEOUT, CatchUpRequests, CommandResult, EngineRequest, SharedEngineState};
 use crate::stored_state::{COMMAND_TOPIC, CommandRecord, StoredQuery, StoredState};
 use crate::time::now_millis;
 use client::{
@@ -21,6 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -71,7 +72,28 @@ impl CommandTopic {
 
     /// Consumes the command topic indefinitely.
     pub(crate) async fn consume(self: Rc<Self>) {
-        self.log.replay_forever(&*self).await;
+        tokio::join!(self.log.replay_forever(&*self), self.serve_catch_up_requests());
+    }
+
+    /// Completes the calls of [`SharedEngineState::catch_up`], indefinitely.
+    async fn serve_catch_up_requests(&self) {
+        let CatchUpRequests { requested, request_count, served_count } = &self.shared.catch_up_requests;
+        loop {
+            requested.notified().await;
+            let count = request_count.load(Ordering::SeqCst);
+            // The topic may not exist before it has been loaded.
+            if !self.log.wait_until_applied(0, CATCH_UP_TIMEOUT).await {
+                continue;
+            }
+            match self.log.end().await {
+                Ok(end) if self.log.wait_until_applied(end, CATCH_UP_TIMEOUT).await => {
+                    served_count.send_replace(count);
+                }
+                // The waiting statements time out, and log a warning.
+                Ok(_) => {}
+                Err(error) => tracing::warn!(%error, "failed to look up the end offset of {COMMAND_TOPIC}"),
+            }
+        }
     }
 
     async fn wait_for_offset(&self, end: i64) -> Result<(), ApplyChangeError> {

@@ -4,8 +4,12 @@ use crate::error::Error;
 use crate::permissions::Permissions;
 use crate::registry::SchemaRegistrar;
 use authorizer::{Operation, Resource};
-use client::{Admin, Client, ClusterMetadata, ConfigResource, Isolation, NewTopic};
+use client::{
+    Admin, Client, ClusterMetadata, ConfigResource, Consumer, ConsumerOptions, Isolation, NewTopic, Start,
+    TopicMetadata,
+};
 use sql_planner::{PersistentQuery, Source, TopicSettings};
+use std::ops::ControlFlow;
 
 /// Prepares topics for statements.
 pub(crate) struct TopicPreparer<'a> {
@@ -68,8 +72,13 @@ impl TopicPreparer<'_> {
         Ok(())
     }
 
-    /// Fails if the query creates a view whose topic already has records, which dropping the view would delete.
-    pub(crate) async fn check_topic_of_new_view(&self, query: &PersistentQuery) -> Result<(), Error> {
+    /// Fails if the query creates a view whose topic already has records, which dropping the view would delete. The
+    /// records are the view's own if `resumed_group`, the consumer group of an earlier run, has committed offsets.
+    pub(crate) async fn check_topic_of_new_view(
+        &self,
+        query: &PersistentQuery,
+        resumed_group: Option<&str>,
+    ) -> Result<(), Error> {
         let name = &query.into.topic;
         if !query.into.is_view || *name != query.into.name {
             return Ok(());
@@ -77,16 +86,19 @@ impl TopicPreparer<'_> {
         self.permissions.map_or(Ok(()), |permissions| permissions.require_to_run(query))?;
         let metadata = self.client.refresh_topics(&[name]).await?;
         let Some(topic) = metadata.topics.get(name) else { return Ok(()) };
-        for partition in &topic.partitions {
-            let (start, end) = self.client.offset_range(name, partition.partition, Isolation::ReadUncommitted).await?;
-            if start < end {
-                return Err(Error::other(format!(
-                    "topic {name} already has records, and dropping the view would delete them; use another name, or \
-                     delete the topic first"
-                )));
-            }
+        if !has_committed_records(self.client, topic).await? {
+            return Ok(());
         }
-        Ok(())
+        // A query commits its offsets together with its results, so read the offsets after the records.
+        if let Some(group) = resumed_group
+            && !Admin::new(self.client.clone()).group_offsets(group, Isolation::ReadCommitted).await?.is_empty()
+        {
+            return Ok(());
+        }
+        Err(Error::other(format!(
+            "topic {name} already has records, and dropping the view would delete them; use another name, or delete \
+             the topic first"
+        )))
     }
 
     fn authorize_schemas(&self, source: &Source) -> Result<(), Error> {
@@ -154,6 +166,31 @@ impl TopicPreparer<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns whether a topic has a record apart from those of aborted and open transactions.
+async fn has_committed_records(client: &Client, topic: &TopicMetadata) -> Result<bool, Error> {
+    let (name, isolation) = (&topic.name, Isolation::ReadCommitted);
+    for partition in &topic.partitions {
+        let (mut position, end) = client.offset_range(name, partition.partition, isolation).await?;
+        let mut consumer = Consumer::new(client.clone(), ConsumerOptions { isolation, ..ConsumerOptions::default() });
+        consumer.assign(name, partition.partition, Start::Offset(position)).await?;
+        let mut has_records = false;
+        while position < end && !has_records {
+            let polled = consumer.poll_with_timeout(client.options().api_timeout).await;
+            for records in polled.map_err(|_| Error::other(format!("timed out reading topic {name}")))?? {
+                records.for_each(&mut |_| {
+                    has_records = true;
+                    ControlFlow::Break(())
+                })?;
+                position = records.next_offset();
+            }
+        }
+        if has_records {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Returns the highest partition count and replication factor among `topics`.

@@ -1,10 +1,11 @@
 //! Checks that the SQL shell, psql, HTTP and the console share one catalog.
 
 use super::cli_commands::thalweg_binary;
+use super::sql_service::{await_output, start_interactive_shell};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::external_tools;
 use conformance::harness::ScenarioContext;
-use conformance::node::BrokerKind;
+use conformance::node::{BrokerKind, LaunchConfig};
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, CommandOutput, poll_until, run, run_unchecked};
 use serde_json::{Value, json};
 use std::process::Command;
@@ -43,6 +44,14 @@ impl<'a> Node<'a> {
         let output = self.thalweg(&["sql", "-o", "json", "-e", statements])?;
         ensure(output.status.success(), || format!("{statements}: {}", output.stderr))?;
         Ok(output.stdout_text())
+    }
+
+    fn produce(&self, topic: &str, partition: &str, key: &str, value: &str) -> Result<(), TestError> {
+        std::fs::write(self.context.path("record"), value).context("writing a record")?;
+        let args = ["produce", topic, "record", "--partition", partition, "--key", key];
+        // The broker may not know a new partition yet.
+        let produce = || Ok(self.thalweg(&args)?.status.success().then_some(()));
+        poll_until(CLIENT_DEADLINE, || format!("cannot produce to {topic}-{partition}"), produce)
     }
 
     fn stop(self) -> Result<(), TestError> {
@@ -103,7 +112,34 @@ pub(super) fn return_the_same_rows(context: &ScenarioContext<'_>) -> Result<(), 
     let node = Node::start(context, &[])?;
     expect("shell", &node.thalweg(&["sql", "-e", "SHOW TABLES"])?.stderr, "cannot use the cluster's SQL server")?;
     expect("local shell", &node.thalweg(&["sql", "--local", "-e", "SHOW TOPICS"])?.stdout_text(), "prices")?;
+    check_local_views(&node)?;
     node.stop()
+}
+
+/// Checks that a view without a SQL server owns its topic: it does not adopt the records of others, resumes after its
+/// own, and starts from the beginning after it has been dropped.
+fn check_local_views(node: &Node<'_>) -> Result<(), TestError> {
+    let args = ["--local", "-b", &node.bootstrap];
+    let create = |name: &str| format!("CREATE MATERIALIZED VIEW {name} AS SELECT item FROM items;");
+    let declare =
+        "CREATE STREAM items (item STRING KEY, eur DOUBLE) WITH (KAFKA_TOPIC = 'prices', VALUE_FORMAT = 'JSON');";
+    let input = format!("{declare}\n{}\nDROP MATERIALIZED VIEW `prices`;\n", create("`prices`"));
+    let shell = start_interactive_shell(node.context, &args, &input)?;
+    await_output(&shell, "topic prices already has records")?;
+    await_output(&shell, "materialized view prices does not exist")?;
+    shell.kill()?;
+
+    let (create, read) = (create("names"), "SELECT item FROM names EMIT CHANGES LIMIT 3;");
+    for statements in [
+        format!("{declare} {create} {read} SHOW QUERIES;"),
+        format!("{declare} {create} DROP MATERIALIZED VIEW names; {create} {read} SHOW QUERIES;"),
+    ] {
+        let shell = start_interactive_shell(node.context, &args, &format!("{statements}\n\u{4}"))?;
+        shell.await_exit(CLIENT_DEADLINE)?;
+        let output = shell.output_text();
+        ensure(output.matches("CSAS_NAMES").count() == 1, || format!("{statements}: {output}"))?;
+    }
+    Ok(())
 }
 
 /// Checks that a standalone console finds the SQL server, and that no statement gets around its masking rules.
@@ -121,4 +157,71 @@ fn check_masking(node: &Node<'_>) -> Result<(), TestError> {
         expect(statement, &post_to_console(&console, statement)?, expected)?;
     }
     process.terminate(CLIENT_DEADLINE).map(drop)
+}
+
+/// Starts three nodes. The first two run a SQL server, and the third runs a console, at the given addresses.
+fn start_cluster<'a>(context: &'a ScenarioContext<'a>, addresses: &[String; 3]) -> Result<Vec<Node<'a>>, TestError> {
+    if context.harness.target == BrokerKind::Kafka {
+        return Err(TestError::Skipped("Apache Kafka has no SQL server".to_owned()));
+    }
+    let mut plans = Vec::new();
+    for (option, address) in ["--sql", "--sql", "--console"].into_iter().zip(addresses) {
+        let plan = context.launch_config()?.with_args(&[option, address]);
+        let plan = ["default", "offsets.topic", "transaction.state.log"]
+            .into_iter()
+            .fold(plan, |plan, prefix| plan.with_config(&format!("{prefix}.replication.factor"), "3"));
+        plans.push(plan.with_config("group.initial.rebalance.delay.ms", "0"));
+    }
+    let (plans, processes) = LaunchConfig::start_cluster(plans, context)?;
+    Ok(plans
+        .iter()
+        .zip(processes)
+        .map(|(plan, process)| Node { context, process, bootstrap: plan.address() })
+        .collect())
+}
+
+pub(super) fn cluster_has_one_catalog(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let addresses = [(); 3].map(|()| format!("127.0.0.1:{}", context.reserve_port()));
+    let mut nodes = start_cluster(context, &addresses)?;
+    let (plain, servers, console) = (nodes.remove(2), &addresses[..2], &addresses[2]);
+    let send = |server: &str, statement: &str| post(&format!("{server}/statement"), &json!({ "sql": statement }));
+    let create = "CREATE TABLE t (k STRING PRIMARY KEY, v STRING) \
+        WITH (KAFKA_TOPIC = 't', VALUE_FORMAT = 'JSON', PARTITIONS = 2)";
+    plain.shell(create)?;
+    plain.produce("t", "1", "a", r#"{"v":"older"}"#)?;
+    plain.produce("t", "0", "a", r#"{"v":"newer"}"#)?;
+    plain.produce("t", "0", "b", "not JSON")?;
+    let rows = plain.shell("SELECT v FROM t EMIT CHANGES LIMIT 2")?;
+    ensure(rows == "{\"V\":\"older\"}\n{\"V\":\"newer\"}\n", || format!("a key in two partitions: {rows}"))?;
+
+    let input = "SELECT v FROM t EMIT CHANGES;\nSELECT 'result of ' || 'the next statement';\n";
+    let shell = start_interactive_shell(context, &["-b", &plain.bootstrap], input)?;
+    await_output(&shell, "newer")?;
+    let altered = plain.thalweg(&["topic", "alter", "t", "--partitions", "3"])?;
+    ensure(altered.status.success(), || format!("adding a partition: {}", altered.stderr))?;
+    plain.produce("t", "2", "a", r#"{"v":"added"}"#)?;
+
+    // One node reads the unreadable record, and both report it. Each node sees the other's changes immediately.
+    expect("console", &post_to_console(console, "CREATE TABLE u AS SELECT * FROM t")?, r#"{"end":{}}"#)?;
+    for server in servers {
+        let is_counted = || Ok(send(server, "SHOW QUERIES")?.contains("unreadable=").then_some(()));
+        poll_until(CLIENT_DEADLINE, || format!("{server} does not count the unreadable record"), is_counted)?;
+    }
+    for (at, statement, expected) in [(0, "PAUSE ALL", "PAUSED"), (1, "TERMINATE ALL", "\"rowCount\":0")] {
+        expect(statement, &send(&servers[at], statement)?, "\"end\":true")?;
+        expect(statement, &send(&servers[1 - at], "SHOW QUERIES")?, expected)?;
+    }
+    await_output(&shell, "added")?;
+
+    let used =
+        shell.await_line(CLIENT_DEADLINE, |line| servers.iter().position(|at| line.ends_with(&format!("{at}."))))?;
+    // Suspend the shell, so that it sends its next statement only after the node has closed its ports.
+    shell.pause()?;
+    nodes.remove(used).stop()?;
+    shell.resume()?;
+    await_output(&shell, "result of the next statement")?;
+    expect("shell", &plain.shell("SHOW TABLES")?, "\"U\"")?;
+    expect("console", &post_to_console(console, "SHOW TABLES")?, "\"U\"")?;
+    shell.kill()?;
+    nodes.into_iter().chain([plain]).try_for_each(|node| node.process.kill())
 }

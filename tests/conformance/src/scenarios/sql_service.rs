@@ -2,9 +2,10 @@
 
 use super::cli_commands::thalweg_binary;
 use conformance::error::{ErrorContext, TestError, ensure};
+use conformance::external_tools::system_python;
 use conformance::harness::ScenarioContext;
 use conformance::node::BrokerKind;
-use conformance::process::{CLIENT_DEADLINE, ChildProcess, poll_until, run};
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, Signal, poll_until, run};
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -39,6 +40,23 @@ pub(super) fn start_node(context: &ScenarioContext<'_>) -> Result<(ChildProcess,
     let mut produce = Command::new(thalweg_binary(context)?);
     run(produce.args(["produce", "t"]).arg(context.path("records")).args(["-b", &bootstrap]), CLIENT_DEADLINE)?;
     Ok((node, sql, postgres))
+}
+
+/// Starts an interactive `thalweg sql` on a pseudoterminal, into which `input` has already been typed.
+pub(super) fn start_interactive_shell(
+    context: &ScenarioContext<'_>,
+    args: &[&str],
+    input: &str,
+) -> Result<ChildProcess, TestError> {
+    let script = "import os, sys; keyboard, terminal = os.openpty(); os.set_inheritable(keyboard, True); \
+        os.write(keyboard, sys.argv[1].encode()); os.dup2(terminal, 0); os.execv(sys.argv[2], sys.argv[2:])";
+    let mut command = Command::new(system_python()?);
+    command.args(["-c", script, input]).arg(thalweg_binary(context)?).arg("sql").args(args);
+    ChildProcess::start(command.env("TERM", "dumb").env("HOME", &context.dir), &context.path("shell.log"))
+}
+
+pub(super) fn await_output(process: &ChildProcess, expected: &str) -> Result<(), TestError> {
+    process.await_line(CLIENT_DEADLINE, |line| line.contains(expected).then_some(()))
 }
 
 pub(super) fn post(address: &str, body: &Value) -> Result<String, TestError> {
@@ -156,6 +174,7 @@ pub(super) fn http_applies_settings_and_exports(context: &ScenarioContext<'_>) -
         expect_all(statement, &post(&sql, &json!({ "sql": statement, "properties": properties }))?, &[expected])?;
     }
     check_query_stream_warnings(&sql)?;
+    check_push_query_with_full_buffer(&sql)?;
     node.terminate(CLIENT_DEADLINE).map(drop)
 }
 
@@ -171,6 +190,15 @@ fn check_query_stream_warnings(sql: &str) -> Result<(), TestError> {
         ensure(found == (line_count, expected), || format!("{statement}: line count and warning line are {found:?}"))?;
     }
     Ok(())
+}
+
+/// Checks that a push query neither loses nor repeats records if each result fills its buffer, so that the query must
+/// wait for its client in the middle of a record batch.
+fn check_push_query_with_full_buffer(sql: &str) -> Result<(), TestError> {
+    let statement = "SELECT ROWOFFSET, LPAD('x', 300000, 'x') FROM t EMIT CHANGES LIMIT 3";
+    let response = post(sql, &json!({ "sql": statement, "properties": { "statement_memory_limit": "1MB" } }))?;
+    let starts: Vec<&str> = response.lines().skip(1).filter_map(|line| line.get(..5)).collect();
+    ensure(starts.len() == 4 && starts[..3] == ["[0,\"x", "[1,\"x", "[2,\"x"], || format!("{statement}: {starts:?}"))
 }
 
 /// Returns whether there is a file under `dir` in a spill directory. Directories can disappear during the search.
@@ -216,6 +244,14 @@ pub(super) fn queries_stop_when_canceled_or_abandoned(context: &ScenarioContext<
     await_spill_files(true, "before the HTTP client disconnects")?;
     drop(stream);
     await_spill_files(false, "after the HTTP client disconnected")?;
+
+    let mut shell = start_interactive_shell(context, &["--server", &format!("http://{sql}")], &format!("{sort};\n"))?;
+    await_spill_files(true, "before Ctrl-C in the shell")?;
+    shell.send_signal(Signal::INT)?;
+    await_output(&shell, "statement canceled")?;
+    await_spill_files(false, "after Ctrl-C in the shell")?;
+    ensure(shell.is_alive(), || "Ctrl-C ended the interactive shell".to_owned())?;
+    shell.kill()?;
     node.terminate(CLIENT_DEADLINE).map(drop)
 }
 

@@ -10,7 +10,7 @@ use cli_common::time::now_ms;
 use client::{Admin, Client};
 use http_server::{Listener, ListenerLimits, ListenerOptions};
 use schema_registry::ClusterConnectionConfig;
-use sql_planner::{Catalog, PersistentQuery, StatementOutcome, Type, Value};
+use sql_planner::{Catalog, PersistentQuery, QueryControl, StatementOutcome, Type, Value};
 use sql_server::{
     BuiltInRegistry, Error, Query, QueryRunner, QueryTimeouts, RemoteRegistry, RowSink, Session, StatementResult,
 };
@@ -53,10 +53,12 @@ impl LocalSession {
     }
 
     pub(super) async fn execute(&mut self, statement: &Statement<'_>) -> Result<(), Failure> {
+        let catalog_before = self.session.catalog.clone();
         let result = match self.session.execute(statement.text.as_str()).await {
             Err(Error::InvalidStatement(error)) => return Err(statement.text.error_at(error.pos, error.message)),
             result => result?,
         };
+        self.terminate_queries_of_dropped_outputs().await?;
         match result {
             StatementResult::Done { message, warnings, .. } => {
                 print_message(self.format, &message);
@@ -74,8 +76,27 @@ impl LocalSession {
                 print_warnings(&copy.warnings());
                 Ok(())
             }
-            StatementResult::Local(outcome) => self.handle_outcome(outcome).await,
+            StatementResult::Local(outcome) => {
+                // A statement that fails or is canceled must not change the catalog. Otherwise, dropping a rejected
+                // view would delete the topic that caused the rejection.
+                let catalog_after = std::mem::replace(&mut self.session.catalog, catalog_before);
+                self.handle_outcome(outcome).await?;
+                self.session.catalog = catalog_after;
+                Ok(())
+            }
         }
+    }
+
+    /// Terminates the queries that write to a stream or table that has been dropped. This deletes their
+    /// offsets, so that creating the stream or table again processes the whole input.
+    async fn terminate_queries_of_dropped_outputs(&mut self) -> Result<(), Failure> {
+        let Some(queries) = &mut self.queries else { return Ok(()) };
+        for query in queries.list() {
+            if self.session.catalog.source(&query.into).is_none() {
+                queries.apply_control_action(QueryControl::Terminate, Some(&query.id)).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the names of the streams and tables, and of their columns.
@@ -162,7 +183,8 @@ impl LocalSession {
 
     /// Starts a persistent query. If the same statement has run before, the query resumes where it last stopped.
     async fn start_query(&mut self, query: Arc<PersistentQuery>) -> Result<(), Failure> {
-        self.session.create_output_topic(&query).await?;
+        let application = format!("sql-{}", to_file_name(&query.id));
+        let (query, application) = self.session.prepare_standalone_query(&query, &application).await?;
         if self.queries.is_none() {
             let options = query_streams_options(&self.session.client, &self.cluster).await?;
             let report = |id: &str, error: &sql_server::Error| eprintln!("thalweg: query {id} has stopped: {error}");
@@ -170,11 +192,8 @@ impl LocalSession {
         }
         self.started_query_count += 1;
         let (name, topic) = (&query.into.name, &query.into.topic);
-        let (id, application) =
-            (format!("{}_{name}_{}", query.kind, self.started_query_count), format!("sql-{}", to_file_name(&query.id)));
+        let id = format!("{}_{name}_{}", query.kind, self.started_query_count);
         let message = format!("writing {name} to topic {topic} until this process exits");
-        let (query, application) =
-            sql_server::partition_standalone_query(&self.session.client, &query, &application).await?;
         if let Some(queries) = &mut self.queries {
             queries.start(&id, &application, query, false).await;
         }

@@ -3,9 +3,13 @@
 use super::copy::CopyOutput;
 use super::rows::{RowPrinter, print_listing, print_message, print_warnings};
 use super::{Statement, StatementText};
+use auth::Credentials;
 use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::Failure;
-use cli_common::sql_client::{ResultPart, SqlServer, StatementError, StatementResponse, strings, text_cells};
+use cli_common::sql_client::{
+    ResultPart, SqlServer, StatementError, StatementResponse, find_server, strings, text_cells,
+};
+use client::Client;
 use serde_json::{Value as Json, json};
 use std::time::Duration;
 
@@ -14,9 +18,25 @@ const LINE_BYTES_MAX: usize = 512 << 20;
 /// The maximum number of streams and tables whose columns are offered for completion.
 const MAX_DESCRIBED_SOURCES: usize = 50;
 
+/// Finds a SQL server through the cluster's brokers.
+pub(super) struct ServerDiscovery {
+    pub(super) client: Client,
+    pub(super) config: Box<dyn Fn(&str) -> Option<String>>,
+    pub(super) credentials: Option<Credentials>,
+}
+
+impl ServerDiscovery {
+    /// Returns a server that responds, or `None` if the cluster has never had one.
+    pub(super) async fn find(&self) -> Result<Option<SqlServer>, Failure> {
+        find_server(&self.client, &*self.config, self.credentials.as_ref()).await
+    }
+}
+
 /// A session on a SQL server. The server keeps no session state, so each request carries the settings.
 pub(super) struct RemoteSession {
     server: SqlServer,
+    /// Finds another server if `server` is unreachable. `None` if the user chose the server.
+    discovery: Option<ServerDiscovery>,
     format: OutputFormat,
     /// A continuous query ends if it returns no row for this long.
     idle_timeout: Option<Duration>,
@@ -25,9 +45,13 @@ pub(super) struct RemoteSession {
 }
 
 impl RemoteSession {
-    pub(super) fn new(server: SqlServer, connection: &ConnectionArgs) -> RemoteSession {
+    pub(super) fn new(
+        server: SqlServer,
+        discovery: Option<ServerDiscovery>,
+        connection: &ConnectionArgs,
+    ) -> RemoteSession {
         let (format, idle_timeout) = (connection.output, connection.explicit_timeout());
-        RemoteSession { server, format, idle_timeout, properties: json!({}), variables: json!({}) }
+        RemoteSession { server, discovery, format, idle_timeout, properties: json!({}), variables: json!({}) }
     }
 
     pub(super) fn url(&self) -> &str {
@@ -35,7 +59,16 @@ impl RemoteSession {
     }
 
     pub(super) async fn execute(&mut self, statement: &Statement<'_>) -> Result<(), Failure> {
-        let response = self.send(statement.text.as_str(), self.format == OutputFormat::Text).await;
+        let (text, has_text_cells) = (statement.text.as_str(), self.format == OutputFormat::Text);
+        let mut response = self.send(text, has_text_cells).await;
+        if let Some(error) = response.as_ref().err().filter(|error| error.is_unreachable)
+            && let Some(discovery) = &self.discovery
+            && let Some(server) = discovery.find().await?
+        {
+            print_warnings(&[format!("{}; continuing on {}", error.message, server.url())]);
+            self.server = server;
+            response = self.send(text, has_text_cells).await;
+        }
         let mut response = response.map_err(|error| rejection(statement.text, error))?;
         let kind = response.header["kind"].as_str().unwrap_or_default().to_owned();
         let end = match kind.as_str() {

@@ -18,7 +18,7 @@ pub(super) struct PartitionReadState {
     /// The topic's index in the query.
     pub(super) topic: usize,
     pub(super) partition: i32,
-    /// The partition's end offset when the query started to read it.
+    /// The partition's end offset when the query started, or when it last found an added partition.
     pub(super) end: i64,
     pub(super) is_at_end: bool,
     /// The size of the records that wait to be merged. It is 0 only if there are none.
@@ -87,7 +87,8 @@ pub(super) struct Processor {
     pub(super) partitions: Vec<PartitionReadState>,
     pub(super) results: PendingResults,
     group: PartitionGroup<usize, BufferedRecord>,
-    merges_by_timestamp: bool,
+    /// Whether the result depends on the order of records in different partitions.
+    is_order_sensitive: bool,
     /// The sum of the partitions' `buffered_bytes`.
     buffered_bytes: usize,
     memory_limit_bytes: usize,
@@ -101,7 +102,7 @@ impl Processor {
             partitions: Vec::new(),
             results: PendingResults { rows: Vec::new(), bytes: 0, max_bytes },
             group: PartitionGroup::default(),
-            merges_by_timestamp: query.topics().len() > 1,
+            is_order_sensitive: query.topics().len() > 1 || query.is_table(),
             buffered_bytes: 0,
             memory_limit_bytes,
         })
@@ -113,6 +114,10 @@ impl Processor {
         self.partitions.len() - 1
     }
 
+    fn merges_by_timestamp(&self) -> bool {
+        self.is_order_sensitive && self.partitions.len() > 1
+    }
+
     /// Returns each partition's share of the merge buffer, in bytes.
     fn partition_share_bytes(&self) -> usize {
         MAX_MERGE_BYTES.min(self.memory_limit_bytes / BUFFER_DIVISOR) / self.partitions.len()
@@ -120,7 +125,7 @@ impl Processor {
 
     /// Returns whether a partition's next record may be passed to [`Processor::accept`].
     pub(super) fn has_capacity(&self, index: usize) -> bool {
-        if self.merges_by_timestamp {
+        if self.merges_by_timestamp() {
             self.partitions[index].buffered_bytes <= self.partition_share_bytes()
         } else {
             !self.results.is_full()
@@ -132,9 +137,9 @@ impl Processor {
         self.partitions[index].buffered_bytes > self.partition_share_bytes() / 2
     }
 
-    /// Processes a record, or buffers it for [`Processor::process_in_time_order`] if the query has several topics.
+    /// Processes a record, or buffers it for [`Processor::process_in_time_order`] if partitions are merged.
     pub(super) fn accept(&mut self, index: usize, event: &SourceRecord<'_>) -> Result<(), Error> {
-        if !self.merges_by_timestamp {
+        if !self.merges_by_timestamp() {
             return self.process(index, event);
         }
         let (key, value) = (event.key.map(<[u8]>::to_vec), event.value.map(<[u8]>::to_vec));

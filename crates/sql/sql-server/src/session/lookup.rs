@@ -118,6 +118,10 @@ impl KeyLookup {
 }
 
 impl Session {
+    pub(super) fn is_key_lookup(&self, text: &str) -> bool {
+        KeyLookup::recognize(&self.catalog, text).is_some()
+    }
+
     /// Serves a query from the local copy of its table. Returns `None` if the query must read the topic instead.
     pub(super) async fn try_key_lookup(&mut self, text: &str) -> Result<Option<Query>, Error> {
         let Some(engine) = &self.engine else { return Ok(None) };

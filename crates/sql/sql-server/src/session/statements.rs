@@ -100,7 +100,11 @@ impl Session {
         if let Some(planned) = self.plan_limit_statement(&tokens)? {
             return Ok(planned);
         }
-        self.refresh_catalog().await;
+        self.load_local_catalog().await;
+        // A lookup by key is served from a local copy that may lag, so it does not wait for the brokers.
+        if !self.is_key_lookup(&text) {
+            self.refresh_catalog().await;
+        }
         if tokens.next_is_any(&["COPY"]) {
             return CopyStatement::parse(&tokens).map(PlannedStatement::Copy);
         }

@@ -97,7 +97,7 @@ impl CommandTopic {
             StatementOutcome::SourceDeclared(source) => topics.prepare_source_topic(source).await?,
             StatementOutcome::StartPersistentQuery(query) => {
                 if stored.catalog.source(&query.into.name).is_none() {
-                    topics.check_topic_of_new_view(query).await?;
+                    topics.check_topic_of_new_view(query, None).await?;
                 }
                 topics.prepare_result_topic(query).await?;
             }
