@@ -57,6 +57,7 @@ pub use operators::processor::{KeyValueStore, Processor, ProcessorContext};
 pub use operators::raw_events::RawEvent;
 pub use operators::stream_table_join::Joined;
 pub use operators::suppress::Suppressed;
+pub use operators::windowed::index::{WindowIndex, WindowIndexContext, WindowSegments};
 pub use operators::windowed::{SessionWindowedKStream, TimeWindowedKStream, Windows};
 pub use output::{Output, OutputRecord};
 pub use partition_group::PartitionGroup;

@@ -207,6 +207,10 @@ impl AggregateCall {
         format!("{}({})", self.name(), if arguments.is_empty() { "*" } else { arguments.as_str() })
     }
 
+    pub(crate) fn is_count_distinct(&self) -> bool {
+        self.kind == AggregateKind::CountDistinct
+    }
+
     /// Returns the index that the aggregate needs to process a row without reading all values of its group.
     pub(crate) fn value_index(&self, is_table: bool) -> Option<ValueIndex> {
         match self.kind {
@@ -356,6 +360,8 @@ impl AggregateCall {
             }
             (AggregateKind::Min, state) if !value.is_null() && (state.is_null() || value < *state) => *state = value,
             (AggregateKind::Max, state) if !value.is_null() && (state.is_null() || value > *state) => *state = value,
+            // The state refers to a value set, which is updated afterward.
+            (AggregateKind::CountDistinct, Value::Array(_)) => {}
             (AggregateKind::CountDistinct | AggregateKind::Histogram, _) if value.is_null() => {}
             (AggregateKind::CommonValue | AggregateKind::CountDistinct | AggregateKind::Histogram, _) => {
                 adjust_value_count(state, value, sign)
@@ -449,6 +455,8 @@ impl AggregateCall {
                     .for_each(|(value, times)| adjust_value_count(&mut a, value.clone(), times.as_i64().unwrap_or(0)));
                 a
             }
+            // The states refer to value sets in a separate store, which are merged afterward.
+            (AggregateKind::CountDistinct, Value::Array(a), Value::Array(b)) => [&a[..], &b[..]].concat().into(),
             (AggregateKind::TopK { .. }, Value::Array(a), Value::Array(b)) => {
                 let all = b.iter().fold(a.to_vec(), |all, item| self.insert_top_k(&all, item.clone()).unwrap_or(all));
                 all.into()
@@ -497,6 +505,8 @@ impl AggregateCall {
                 _ => Value::Null,
             },
             (AggregateKind::CountDistinct, Value::Map(pairs)) => Value::BigInt(pairs.len() as i64),
+            // A reference to a value set starts with the size of the set.
+            (AggregateKind::CountDistinct, Value::Array(set)) => set.first().cloned().unwrap_or(Value::BigInt(0)),
             (AggregateKind::Earliest | AggregateKind::Latest, Value::Array(items)) if self.limit.is_none() => {
                 items.first().cloned().unwrap_or_default()
             }

@@ -63,6 +63,7 @@ pub use script::{ScriptToken, ScriptTokenKind, scan_tokens, split_statements};
 pub use skipped::count_failed_expressions;
 pub use source::{KeyWindowType, Source, TopicSettings};
 pub use streams_dsl::Headers;
+pub use time::MONTH_NAMES;
 pub use types::Type;
 pub use value::{Row, Value};
 

@@ -584,8 +584,7 @@ impl Parser {
             let values = self.parse_parenthesized_list(Parser::parse_expression)?;
             return Ok(Statement::Assert(AssertStatement::Values { name, columns, values }));
         }
-        self.eat_words(&["NOT", "EXISTS"]);
-        if self.eat_word("TOPIC") {
+        if self.eat_words(&["NOT", "EXISTS", "TOPIC"]) || self.eat_word("TOPIC") {
             let name = self.parse_name("a topic name")?;
             self.parse_with_clause()?;
             if self.eat_word("TIMEOUT") {

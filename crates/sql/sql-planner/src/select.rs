@@ -20,6 +20,19 @@ fn select_from_union(position: usize, queries: Vec<Select>, is_distinct: bool) -
     Select { distinct: is_distinct, ..Select::new(position, vec![(position, SelectItem::Wildcard)], from) }
 }
 
+/// Returns the only query, or the union of several.
+fn combine_queries(position: usize, mut queries: Vec<Select>, is_distinct: bool) -> Select {
+    if let [_] = queries[..] {
+        return queries.remove(0);
+    }
+    let last = queries.last_mut().expect("there is at least one query");
+    // `ORDER BY`, `EMIT`, `LIMIT` and `PARTITION BY` were parsed as part of the last query, but they apply to the whole
+    // union.
+    let (order_by, emit, limit) = (std::mem::take(&mut last.order_by), last.emit.take(), last.limit.take());
+    let partition_by = std::mem::take(&mut last.partition_by);
+    Select { partition_by, order_by, emit, limit, ..select_from_union(position, queries, is_distinct) }
+}
+
 fn misplaced_system_time<T>(at: usize) -> Result<T> {
     error_at(at, format!("FOR SYSTEM_TIME AS OF must directly follow the name of a joined table: {TEMPORAL_JOIN_FORM}"))
 }
@@ -192,15 +205,7 @@ impl Parser {
         }
         self.ctes.truncate(named);
         self.depth -= 1;
-        if let [_] = queries[..] {
-            return Ok(queries.remove(0));
-        }
-        let last = queries.last_mut().expect("there is at least one query");
-        // `ORDER BY`, `EMIT`, `LIMIT` and `PARTITION BY` were parsed as part of the last query, but they apply to the
-        // whole union.
-        let (order_by, emit, limit) = (std::mem::take(&mut last.order_by), last.emit.take(), last.limit.take());
-        let partition_by = std::mem::take(&mut last.partition_by);
-        Ok(Select { partition_by, order_by, emit, limit, ..select_from_union(at, queries, is_distinct) })
+        Ok(combine_queries(at, queries, is_distinct))
     }
 
     /// Parses a common table expression, `name AS (SELECT ..)`.
@@ -228,14 +233,22 @@ impl Parser {
         }
     }
 
+    /// Parses a subquery or a named source. The two are separate functions so that the stack frames of nested
+    /// subqueries stay small.
     fn parse_from(&mut self) -> Result<FromClause> {
+        if self.next_is_symbol("(") { self.parse_from_subquery() } else { self.parse_from_name() }
+    }
+
+    fn parse_from_subquery(&mut self) -> Result<FromClause> {
         let position = self.token_pos();
-        if self.eat_symbol("(") {
-            let query = self.parse_query()?;
-            self.expect_symbol(")")?;
-            let name = self.parse_source_alias()?.unwrap_or_else(|| Identifier { text: "QUERY".to_owned(), position });
-            return Ok(FromClause::from_queries(name, vec![query]));
-        }
+        self.advance();
+        let queries = vec![self.parse_query()?];
+        self.expect_symbol(")")?;
+        let name = self.parse_source_alias()?.unwrap_or_else(|| Identifier { text: "QUERY".to_owned(), position });
+        Ok(FromClause::from_queries(name, queries))
+    }
+
+    fn parse_from_name(&mut self) -> Result<FromClause> {
         let latest_window_only = self.next_is_word("LATEST") && *self.peek_nth(1) == TokenType::Symbol("(");
         if latest_window_only {
             self.advance();

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
 
+mod assertion;
 mod schema_inference;
 
 pub(crate) use schema_inference::SchemaSubject;

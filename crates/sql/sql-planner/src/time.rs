@@ -5,7 +5,8 @@ use jiff::tz::{Offset, TimeZone};
 use jiff::{SignedDuration, Timestamp};
 
 const MS_PER_DAY: i64 = 86_400_000;
-const MONTHS: [&str; 12] = [
+/// The English names of the months, starting with January.
+pub const MONTH_NAMES: [&str; 12] = [
     "January",
     "February",
     "March",
@@ -317,7 +318,7 @@ fn write_padded(number: i64, width: usize, text: &mut String) {
 fn format_text_field(ch: char, count: usize, at: DateTime, offset_s: i64, zone: &str) -> String {
     let name = |name: &str| if count > 3 { name.to_owned() } else { name[..3].to_owned() };
     match ch {
-        'M' | 'L' => name(MONTHS[usize::from(at.month().unsigned_abs()) - 1]),
+        'M' | 'L' => name(MONTH_NAMES[usize::from(at.month().unsigned_abs()) - 1]),
         'E' => name(WEEKDAYS[usize::from(at.weekday().to_monday_zero_offset().unsigned_abs())]),
         'a' => if at.hour() < 12 { "AM" } else { "PM" }.to_owned(),
         'S' => format!("{:09}", at.subsec_nanosecond()).chars().chain("0".repeat(count).chars()).take(count).collect(),
@@ -358,7 +359,7 @@ fn parse_pattern_parts(parts: &[PatternPart], rest: &mut &str, fields: &mut Date
 fn read_field(ch: char, count: usize, is_fixed: bool, rest: &mut &str, fields: &mut DateTimeFields) -> Option<()> {
     match ch {
         'M' | 'L' if count > 2 => {
-            fields.month = Some(read_name(&MONTHS, count, rest)? as i64 + 1);
+            fields.month = Some(read_name(&MONTH_NAMES, count, rest)? as i64 + 1);
             return Some(());
         }
         'E' => return read_name(&WEEKDAYS, count, rest).map(|_| ()),

@@ -205,3 +205,15 @@ CREATE STREAM j AS SELECT w.k, n, name, w.WINDOWSTART AS start FROM w JOIN names
 < names "a" {"name": "ann"}
 < s "a" {"v": 1} @12000
 > J "a" {"N":1,"NAME":"ann","START":10000} @12000
+
+# PARTITION BY computes the key of a record without a value only from its old key
+CREATE STREAM cabs (cab INT KEY, zone STRING, km INT) WITH (KAFKA_TOPIC = 'cabs', FORMAT = 'JSON');
+CREATE STREAM by_zone AS SELECT COALESCE(zone, 'depot') AS z, km FROM cabs PARTITION BY COALESCE(zone, 'depot');
+CREATE STREAM by_both AS SELECT cab + 1 AS c, COALESCE(zone, 'depot') AS z, km FROM cabs
+    PARTITION BY cab + 1, COALESCE(zone, 'depot');
+< cabs 7 {"km":3}
+< cabs 7 null
+> BY_ZONE "depot" {"KM":3}
+> BY_ZONE null null
+> BY_BOTH {"C":8,"Z":"depot"} {"KM":3}
+> BY_BOTH {"C":8,"Z":null} null

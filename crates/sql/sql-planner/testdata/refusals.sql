@@ -44,3 +44,36 @@ SELECT v FORM s;
 ! line 1:15: syntax error: expected FROM, found S
 SELECT 'open;
 ! unterminated string literal
+
+# ASSERT compares each option that it lists
+CREATE STREAM trips (cab INT KEY, began BIGINT, ended BIGINT) WITH (KAFKA_TOPIC = 'trips', KEY_FORMAT = 'JSON',
+    VALUE_FORMAT = 'DELIMITED', VALUE_DELIMITER = '|', TIMESTAMP = 'began', PARTITIONS = 3,
+    WINDOW_TYPE = 'HOPPING', WINDOW_SIZE = '1 MINUTE');
+ASSERT STREAM trips (cab INT KEY, began BIGINT, ended BIGINT);
+ASSERT STREAM trips (cab INT KEY, began BIGINT, ended BIGINT) WITH (KAFKA_TOPIC = 'trips', KEY_FORMAT = 'json',
+    VALUE_FORMAT = 'delimited', VALUE_DELIMITER = '|', TIMESTAMP = 'began', PARTITIONS = 3,
+    WINDOW_TYPE = 'HOPPING', WINDOW_SIZE = '60 SECONDS');
+ASSERT STREAM trips (cab INT KEY, began BIGINT, ended BIGINT) WITH (KAFKA_TOPIC = 'TRIPS');
+! TRIPS does not have KAFKA_TOPIC = 'TRIPS'
+ASSERT STREAM trips (cab INT KEY, began BIGINT, ended BIGINT) WITH (FORMAT = 'JSON');
+! TRIPS does not have FORMAT = 'JSON'
+ASSERT STREAM trips (cab INT KEY, began BIGINT, ended BIGINT) WITH (KEY_FORMAT = 'KAFKA');
+! TRIPS does not have KEY_FORMAT = 'KAFKA'
+ASSERT STREAM trips (cab INT KEY, began BIGINT, ended BIGINT) WITH (VALUE_FORMAT = 'JSON');
+! TRIPS does not have VALUE_FORMAT = 'JSON'
+ASSERT STREAM trips (cab INT KEY, began BIGINT, ended BIGINT) WITH (VALUE_DELIMITER = ',');
+! TRIPS does not have VALUE_DELIMITER = ','
+ASSERT STREAM trips (cab INT KEY, began BIGINT, ended BIGINT) WITH (TIMESTAMP = 'ended');
+! TRIPS does not have TIMESTAMP = 'ended'
+ASSERT STREAM trips (cab INT KEY, began BIGINT, ended BIGINT) WITH (PARTITIONS = '4');
+! TRIPS does not have PARTITIONS = '4'
+ASSERT STREAM trips (cab INT KEY, began BIGINT, ended BIGINT) WITH (WINDOW_TYPE = 'SESSION');
+! TRIPS does not have WINDOW_TYPE = 'SESSION'
+ASSERT NOT EXISTS STREAM trips (cab INT KEY, began BIGINT, ended BIGINT);
+! syntax error
+CREATE STREAM fares (cents INT) WITH (KAFKA_TOPIC = 'fares', FORMAT = 'JSON');
+ASSERT STREAM fares (cents INT) WITH (FORMAT = 'JSON', WRAP_SINGLE_VALUE = true, TRUNCATE_FRACTIONS = true);
+ASSERT STREAM fares (cents INT) WITH (WRAP_SINGLE_VALUE = false);
+! FARES does not have WRAP_SINGLE_VALUE
+ASSERT STREAM fares (cents INT) WITH (TRUNCATE_FRACTIONS = false);
+! FARES does not have TRUNCATE_FRACTIONS

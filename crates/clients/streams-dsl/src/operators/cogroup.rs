@@ -214,7 +214,7 @@ impl<K: Key, V: Value, A: Datum> TypeErasedCogroupInput<K, A> for CogroupInput<K
         cogroup_store: &CogroupStore<'_, K, A>,
     ) -> usize {
         let name = graph.generate_name(AGGREGATE_NAME_PREFIX);
-        let functions = AggregateFunctions { start: start.clone(), add: self.add.clone() };
+        let functions = AggregateFunctions { start: start.clone(), add: self.add.clone(), index: None };
         let (rows, table) = match *cogroup_store {
             CogroupStore::Rows(rows, table) => (rows.clone(), table.clone()),
             CogroupStore::Windows(windows) => return windows.add_aggregation(graph, above, &name, functions),

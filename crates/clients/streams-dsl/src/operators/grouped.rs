@@ -5,6 +5,7 @@ use crate::error::TaskError;
 use crate::operators::builder::Materialized;
 use crate::operators::kstream::{KStream, RepartitionNodes};
 use crate::operators::ktable::{KTable, UpstreamTable};
+use crate::operators::windowed::index::WindowIndex;
 use crate::output::RecordEnvelope;
 use crate::record::{Change, Record};
 use crate::runtime::context::{
@@ -47,19 +48,25 @@ pub(crate) struct AggregateFunctions<K, V, A> {
     /// Returns the initial value.
     pub(crate) start: Arc<dyn Fn() -> Option<A> + Send + Sync>,
     pub(crate) add: Aggregator<K, V, A>,
+    /// The step that follows `add`. Only windowed aggregations can have one.
+    pub(crate) index: Option<WindowIndex<V, A>>,
 }
 
 type Aggregator<K, V, A> = Arc<dyn Fn(&K, &V, Option<A>) -> Option<A> + Send + Sync>;
 
 impl<K, V, A> Clone for AggregateFunctions<K, V, A> {
     fn clone(&self) -> Self {
-        AggregateFunctions { start: self.start.clone(), add: self.add.clone() }
+        AggregateFunctions { start: self.start.clone(), add: self.add.clone(), index: self.index.clone() }
     }
 }
 
 impl<K, V> AggregateFunctions<K, V, i64> {
     pub(crate) fn count() -> Self {
-        AggregateFunctions { start: Arc::new(|| Some(0)), add: Arc::new(|_, _, count| count.map(|count| count + 1)) }
+        AggregateFunctions {
+            start: Arc::new(|| Some(0)),
+            add: Arc::new(|_, _, count| count.map(|count| count + 1)),
+            index: None,
+        }
     }
 }
 
@@ -69,7 +76,7 @@ impl<K, V: Value> AggregateFunctions<K, V, V::NonNull> {
             Some(so_far) => reduce(&so_far, value).into_non_null(),
             None => value.as_non_null().cloned(),
         };
-        AggregateFunctions { start: Arc::new(|| None), add: Arc::new(add) }
+        AggregateFunctions { start: Arc::new(|| None), add: Arc::new(add), index: None }
     }
 }
 
@@ -83,7 +90,7 @@ impl<K, V, A: Datum> AggregateFunctions<K, V, A> {
         let add = move |key: &K, value: &V, so_far: Option<A>| {
             add(key, value, so_far.unwrap_or_else(|| first())).into_non_null()
         };
-        AggregateFunctions { start: Arc::new(move || Some(start())), add: Arc::new(add) }
+        AggregateFunctions { start: Arc::new(move || Some(start())), add: Arc::new(add), index: None }
     }
 }
 

@@ -60,10 +60,10 @@ impl<K, V> Clone for KeyValueStore<K, V> {
 
 /// Gives a processor access to its stores and to downstream operators.
 pub struct ProcessorContext<'c, 't, K: Value, V> {
-    context: &'c mut TaskContext<'t>,
-    next: &'c RecordForwarder<K::NonNull, V>,
-    now: Timestamp,
-    headers: &'c Headers,
+    pub(super) context: &'c mut TaskContext<'t>,
+    pub(super) next: &'c RecordForwarder<K::NonNull, V>,
+    pub(super) now: Timestamp,
+    pub(super) headers: &'c Headers,
 }
 
 impl<K: Value, V: 'static> ProcessorContext<'_, '_, K, V> {

@@ -1,5 +1,6 @@
 //! Windowed aggregations.
 
+pub(crate) mod index;
 pub(crate) mod session;
 pub(crate) mod sliding;
 pub(crate) mod time_window;
@@ -9,6 +10,7 @@ use crate::error::TaskError;
 use crate::operators::builder::Materialized;
 use crate::operators::grouped::{AggregateFunctions, AggregatedTable, KGroupedStream};
 use crate::operators::ktable::KTable;
+use crate::operators::windowed::index::{WindowIndex, WindowSegments};
 use crate::operators::windowed::session::{SessionMerger, SessionWindowAggregate, session_merger};
 use crate::operators::windowed::sliding::SlidingWindowAggregate;
 use crate::operators::windowed::time_window::TimeWindowAggregate;
@@ -118,8 +120,27 @@ impl<K: Key, V: Value> TimeWindowedKStream<K, V> {
         add: impl Fn(&K, &V, A) -> R + Send + Sync + 'static,
         store: impl Into<Materialized>,
     ) -> KTable<Windowed<K>, A> {
-        let name = store.into().name_or_generate(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
-        self.add_aggregation("KSTREAM-AGGREGATE-", &name, AggregateFunctions::aggregate(start, add))
+        self.aggregate_with_index(start, add, None, store)
+    }
+
+    /// Aggregates the values of each key and window, and applies `index` to each new aggregate. Sliding windows copy
+    /// their aggregates to other windows, so a topology is invalid if they have an index.
+    #[must_use]
+    pub fn aggregate_with_index<A: Datum, R: Value<NonNull = A>>(
+        &self,
+        start: impl Fn() -> A + Send + Sync + 'static,
+        add: impl Fn(&K, &V, A) -> R + Send + Sync + 'static,
+        index: Option<WindowIndex<V, A>>,
+        store: impl Into<Materialized>,
+    ) -> KTable<Windowed<K>, A> {
+        let mut graph = self.group.stream.graph.borrow_mut();
+        let name = store.into().name_or_generate(&mut graph, "KSTREAM-AGGREGATE-");
+        if index.is_some() && matches!(self.windows, Windows::Sliding(_)) {
+            graph.set_invalid(format!("{name} has sliding windows, which do not support a window index"));
+        }
+        drop(graph);
+        let fold = AggregateFunctions { index, ..AggregateFunctions::aggregate(start, add) };
+        self.add_aggregation("KSTREAM-AGGREGATE-", &name, fold)
     }
 
     fn add_aggregation<A: Datum>(
@@ -177,8 +198,21 @@ impl<K: Key, V: Value> SessionWindowedKStream<K, V> {
         join: impl Fn(&K, A, A) -> S + Send + Sync + 'static,
         store: impl Into<Materialized>,
     ) -> KTable<Windowed<K>, A> {
+        self.aggregate_with_index(start, add, join, None, store)
+    }
+
+    /// Aggregates like [`SessionWindowedKStream::aggregate`], and applies `index` to each new aggregate.
+    #[must_use]
+    pub fn aggregate_with_index<A: Datum, R: Value<NonNull = A>, S: Value<NonNull = A>>(
+        &self,
+        start: impl Fn() -> A + Send + Sync + 'static,
+        add: impl Fn(&K, &V, A) -> R + Send + Sync + 'static,
+        join: impl Fn(&K, A, A) -> S + Send + Sync + 'static,
+        index: Option<WindowIndex<V, A>>,
+        store: impl Into<Materialized>,
+    ) -> KTable<Windowed<K>, A> {
         let name = store.into().name_or_generate(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
-        let fold = AggregateFunctions::aggregate(start, add);
+        let fold = AggregateFunctions { index, ..AggregateFunctions::aggregate(start, add) };
         let merge = session_merger(fold.start.clone(), join);
         self.add_aggregation("KSTREAM-AGGREGATE-", &name, fold, merge)
     }
@@ -289,6 +323,7 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
         let node = name.to_owned();
         graph.add_operator(&[above], name, traits, move |writer| {
             let sends_old_values = table.sends_old_values.get();
+            let stores: Vec<usize> = functions.index.iter().map(|index| index.store).chain([rows.store]).collect();
             let parts = WindowAggregateCommon {
                 rows,
                 keys,
@@ -298,7 +333,7 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
                 emitted_until_clock_index,
                 sends_old_values,
             };
-            writer.add_processor(&node, &writer.parent_names(), &[rows.store], move |next| {
+            writer.add_processor(&node, &writer.parent_names(), &stores, move |next| {
                 let (parts, next) = (parts.clone(), Arc::new(ChangeForwarder::new(next)));
                 match windowing.clone() {
                     WindowDefinition::Fixed(Windows::Time(windows)) => {
@@ -405,12 +440,28 @@ impl<K: Key, V: Value, A: Datum> WindowAggregateCommon<K, V, A> {
         let at = at.map_or(record.timestamp, |at| at.max(record.timestamp));
         let previous = previous.or_else(|| (self.functions.start)());
         let old = if self.sends_old_values { previous.clone() } else { None };
-        let new = (self.functions.add)(key, record.value, previous);
+        let mut new = (self.functions.add)(key, record.value, previous);
+        self.update_index(context, record, new.as_mut(), start)?;
         self.put(context, row, start, new.as_ref(), at);
         let key = Windowed { key: key.clone(), start: Timestamp(start), end: Timestamp(end) };
         let (new, old, headers) = (new.as_ref(), old.as_ref(), record.headers);
         let change = Change { key: &key, new, old, is_latest: true, timestamp: at, headers };
         self.emit_update(context, next, (row, start, ZERO_SEQUENCE_SUFFIX), at, change)
+    }
+
+    /// Applies the index, if there is one, to a window's new aggregate. `time` is the timestamp that the window is
+    /// stored under.
+    pub(crate) fn update_index(
+        &self,
+        context: &mut TaskContext<'_>,
+        record: Record<'_, K, V>,
+        aggregate: Option<&mut A>,
+        time: i64,
+    ) -> ProcessResult {
+        let (Some(index), Some(aggregate)) = (&self.functions.index, aggregate) else { return Ok(()) };
+        let oldest_retained = self.rows.segment_of(self.rows.min_retained_time(context));
+        let segments = WindowSegments { current: self.rows.segment_of(time), oldest_retained };
+        index.apply(context, (record.value, record.timestamp), aggregate, segments)
     }
 
     pub(crate) fn put(&self, context: &mut TaskContext<'_>, key: &[u8], start: i64, new: Option<&A>, at: Timestamp) {

@@ -196,8 +196,13 @@ impl SegmentedStore {
         row
     }
 
+    /// Returns the number of the segment that holds the rows with timestamp `time`.
+    pub(crate) fn segment_of(self, time: i64) -> i64 {
+        time.max(0) / self.interval_ms
+    }
+
     fn segment_prefix(self, time: i64) -> [u8; 8] {
-        (time.max(0) / self.interval_ms).to_be_bytes()
+        self.segment_of(time).to_be_bytes()
     }
 
     /// Returns the earliest timestamp within the retention period.

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use streams_dsl::{
     EmitStrategy, JoinWindows, KGroupedStream, KStream, KTable, SessionWindows, StreamsBuilder, TaskError, TimeWindows,
-    Windowed,
+    WindowIndex, Windowed,
 };
 use types::Timestamp;
 
@@ -32,6 +32,7 @@ mod temporal_join;
 mod tests;
 mod unbounded_join;
 mod unions;
+mod value_sets;
 
 pub use changes::internal_row_to_json;
 pub use partitioning::Partitioning;
@@ -424,9 +425,10 @@ impl PlanTopologyBuilder<'_> {
             return self.build_indexed_group_by(flow, plan, group, key_of);
         }
         let calls = Arc::new(group.aggregates.clone());
-        let (first, adds, undoes) = (calls.clone(), calls.clone(), calls.clone());
-        let start = move || Row(first.iter().map(|call| call.initial_state()).collect());
+        let (adds, undoes, initial) = (calls.clone(), calls, group.initial_state());
+        let start = move || initial.clone();
         let store = self.next_store_name("groups");
+        let sets = group.has_value_sets.then(|| self.build_value_sets(&group.aggregates));
         match flow {
             StreamOrTable::Rows(rows) => {
                 let groups = rows.group_by(move |_, row| (key_of(row), row.clone()));
@@ -465,7 +467,7 @@ impl PlanTopologyBuilder<'_> {
                         group,
                     ))),
                     Some(_) => ResultRows::Windows(finalize_aggregates(
-                        aggregate_windows(&groups, group, start, add, store),
+                        aggregate_windows(&groups, group, start, add, sets, store),
                         plan,
                         group,
                     )),
@@ -484,6 +486,7 @@ fn aggregate_windows(
     group: &GroupByStep,
     start: impl Fn() -> Row + Send + Sync + 'static,
     add: impl Fn(&SerializedKey, &Option<Row>, Row) -> Row + Send + Sync + 'static,
+    index: Option<WindowIndex<Option<Row>, Row>>,
     store: String,
 ) -> KTable<Windowed<SerializedKey>, Row> {
     let window = group.window.as_ref().expect("the group should have a window");
@@ -497,10 +500,10 @@ fn aggregate_windows(
         WindowKind::Tumbling(size) => groups
             .windowed_by(TimeWindows::of_size(size).grace(grace(size)))
             .emit_strategy(emit)
-            .aggregate(start, add, store),
+            .aggregate_with_index(start, add, index, store),
         WindowKind::Hopping(size, advance) => {
             let windows = TimeWindows::of_size(size).advance_by(advance).grace(grace(size));
-            groups.windowed_by(windows).emit_strategy(emit).aggregate(start, add, store)
+            groups.windowed_by(windows).emit_strategy(emit).aggregate_with_index(start, add, index, store)
         }
         WindowKind::Session(gap) => {
             let calls = group.aggregates.clone();
@@ -508,7 +511,10 @@ fn aggregate_windows(
                 Row(calls.iter().zip(a.0.into_iter().zip(b.0)).map(|(call, (a, b))| call.merge(a, b)).collect())
             };
             let windows = SessionWindows::of_inactivity_gap(gap).grace(grace(gap));
-            groups.windowed_by_session(windows).emit_strategy(emit).aggregate(start, add, merge, store)
+            groups
+                .windowed_by_session(windows)
+                .emit_strategy(emit)
+                .aggregate_with_index(start, add, merge, index, store)
         }
     }
 }

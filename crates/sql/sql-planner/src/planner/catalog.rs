@@ -39,6 +39,8 @@ pub struct Catalog {
     is_restoring: bool,
     /// See [`SourceResolver::indexes_distinct_values`].
     indexes_distinct_values: bool,
+    /// See [`SourceResolver::has_value_sets`].
+    has_value_sets: bool,
 }
 
 /// The kind of listing that a `SHOW` or `DESCRIBE` statement returns.
@@ -157,6 +159,7 @@ impl Catalog {
             registry: None,
             is_restoring: false,
             indexes_distinct_values: true,
+            has_value_sets: true,
         }
     }
 
@@ -202,6 +205,7 @@ impl Catalog {
     /// [`PersistentQuery::describe_state_layout`] for a stored query, possibly from an earlier version.
     pub fn match_distinct_layout(&mut self, layout: &str) {
         self.indexes_distinct_values = layout.contains(crate::planner::plan::VALUE_INDEX_LAYOUT);
+        self.has_value_sets = layout.contains(crate::planner::plan::VALUE_SETS_LAYOUT);
     }
 
     /// Returns the value of a property assigned with `SET`.
@@ -532,7 +536,6 @@ impl Catalog {
             }
             AssertStatement::Source { name, is_table, columns, settings } => {
                 let source = self.lookup_source(&name)?;
-                WithClauseOptions::new(name.position, &settings)?;
                 let expected = resolve_columns(&columns, is_table, &self.types)?;
                 let expected = expected.iter().map(|column| (&column.name, &column.data_type, &column.role));
                 let is_same =
@@ -540,6 +543,7 @@ impl Catalog {
                 if source.is_table != is_table || !is_same {
                     return error_at(name.position, format!("{} has {}", name.text, source.format_columns()));
                 }
+                source.check_has_options(&WithClauseOptions::new(name.position, &settings)?)?;
                 Ok(StatementOutcome::Done(format!("{} matches the assertion", name.text)))
             }
         }
@@ -558,6 +562,10 @@ impl SourceResolver for Catalog {
 
     fn indexes_distinct_values(&self) -> bool {
         self.indexes_distinct_values
+    }
+
+    fn has_value_sets(&self) -> bool {
+        self.has_value_sets
     }
 
     fn types(&self) -> &UserDefinedTypes {

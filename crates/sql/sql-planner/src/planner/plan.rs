@@ -21,6 +21,8 @@ use groups::{has_aggregate, plan_grouped};
 
 /// The line of a state layout that marks a grouping with a value index.
 pub(crate) const VALUE_INDEX_LAYOUT: &str = "with a value index\n";
+/// The line of a state layout that marks a grouping with value sets.
+pub(crate) const VALUE_SETS_LAYOUT: &str = "with value sets\n";
 
 /// The steps of a query, in execution order.
 #[derive(Debug)]
@@ -57,6 +59,9 @@ pub(crate) struct GroupByStep {
     pub(crate) aggregates: Vec<AggregateCall>,
     /// Whether the rows pass through a value index before they are aggregated. See [`AggregateCall::value_index`].
     pub(crate) has_value_index: bool,
+    /// Whether each window keeps the values of `COUNT(DISTINCT)` in a separate store. Hopping and session windows use
+    /// this instead of a value index, which cannot tell which windows a row is added to.
+    pub(crate) has_value_sets: bool,
     /// Whether a group is deleted with its last row. Requires `has_value_index`.
     pub(crate) drops_empty_groups: bool,
     pub(crate) window: Option<Window>,

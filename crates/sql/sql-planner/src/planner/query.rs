@@ -6,7 +6,7 @@ use crate::formats::SerdeLayout;
 use crate::planner::build::{
     MaybeWindowedKey, Partitioning, ResultSink, SerializedKey, add_plan_to_topology, append_window,
 };
-use crate::planner::plan::{Plan, VALUE_INDEX_LAYOUT, empty_row};
+use crate::planner::plan::{Plan, VALUE_INDEX_LAYOUT, VALUE_SETS_LAYOUT, empty_row};
 use crate::planner::reader::{KeyRowDecoder, extract_timestamp, split_window_suffix};
 use crate::source::{KeyWindowType, Source, TimeColumn};
 use crate::types::Type;
@@ -41,10 +41,11 @@ impl PersistentQuery {
         into: Arc<Source>,
         writer: ResultWriter,
     ) -> PersistentQuery {
-        // Earlier versions ran the same statement without a value index, and that state must not be reused.
+        // Earlier versions ran the same statement without a value index or sets, and that state must not be reused.
         let mut layout = String::new();
         plan.describe_state(&mut layout);
-        let index = if layout.contains(VALUE_INDEX_LAYOUT) { VALUE_INDEX_LAYOUT } else { "" };
+        let index: String =
+            [VALUE_INDEX_LAYOUT, VALUE_SETS_LAYOUT].into_iter().filter(|line| layout.contains(line)).collect();
         // FNV-1a is implemented inline so that no library upgrade can change the hash.
         let bytes = [statement.as_bytes(), plan.relation.describe_input_schema().as_bytes(), index.as_bytes()].concat();
         let hash = bytes
@@ -228,7 +229,13 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for WriteRows {
                 let of_key = || record.key.and_then(|key| writer.keys.decode_row(key.key()));
                 let row = record.value.as_ref().map(|row| row.0.clone()).or_else(of_key);
                 let row = row.unwrap_or_else(|| empty_row(writer.keys.column_count));
-                let parts: Vec<Value> = by.iter().map(|one| one.eval_or_null(&row)).collect();
+                // A record without a value has no value columns. Treating them as `NULL` would invent a key for it,
+                // such as the default of a `COALESCE`, and in a compacted topic that would delete the key's record.
+                let part = |one: &Expr| match record.value.is_some() || writer.keys.can_evaluate(one) {
+                    true => one.eval_or_null(&row),
+                    false => Value::Null,
+                };
+                let parts: Vec<Value> = by.iter().map(part).collect();
                 if parts.len() == 1 && parts[0].is_null() {
                     None
                 } else {

@@ -217,6 +217,16 @@ impl KeyRowDecoder {
         }
     }
 
+    /// Returns whether `expr` reads only the columns that [`KeyRowDecoder::decode_row`] sets.
+    pub(crate) fn can_evaluate(&self, expr: &Expr) -> bool {
+        let mut is_in_key = true;
+        expr.for_each_column(&mut |at| {
+            let is_window = self.window_start_index.is_some_and(|start| at == start || at == start + 1);
+            is_in_key &= is_window || self.key_indexes.iter().any(|equal| equal.contains(&at));
+        });
+        is_in_key
+    }
+
     pub(crate) fn decode_row(&self, key: &SerializedKey) -> Option<Vec<Value>> {
         let mut row = empty_row(self.column_count);
         let (bare, window) = split_window_suffix(key, self.window)?;

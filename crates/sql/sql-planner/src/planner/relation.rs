@@ -104,6 +104,8 @@ pub(crate) trait SourceResolver {
     fn is_view(&self) -> bool;
     /// Returns false for a query whose existing state keeps the values of `COUNT(DISTINCT)` inside each group.
     fn indexes_distinct_values(&self) -> bool;
+    /// Returns false for a query whose existing state keeps those values inside each hopping or session window.
+    fn has_value_sets(&self) -> bool;
 }
 
 impl Relation {

@@ -64,7 +64,8 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SessionWindowAggregate
             }
             value = (self.merger)(key, value, session);
         }
-        let value = (self.parts.functions.add)(key, record.value, value.or_else(|| (self.parts.functions.start)()));
+        let mut value = (self.parts.functions.add)(key, record.value, value.or_else(|| (self.parts.functions.start)()));
+        self.parts.update_index(context, record, value.as_mut(), end)?;
         let mut bytes = Vec::new();
         let logged = value.as_ref().map(|value| {
             value.encode(&mut bytes);

@@ -80,7 +80,7 @@ impl PlanTopologyBuilder<'_> {
         let store = self.next_store_name("groups");
         if group.window.is_some() {
             return ResultRows::Windows(finalize_aggregates(
-                aggregate_windows(&groups, group, start, add, store),
+                aggregate_windows(&groups, group, start, add, None, store),
                 plan,
                 group,
             ));

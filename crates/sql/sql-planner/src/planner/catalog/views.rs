@@ -60,4 +60,8 @@ impl SourceResolver for ViewSources<'_> {
     fn indexes_distinct_values(&self) -> bool {
         true
     }
+
+    fn has_value_sets(&self) -> bool {
+        self.0.has_value_sets()
+    }
 }

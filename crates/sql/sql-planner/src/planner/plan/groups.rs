@@ -1,6 +1,6 @@
 //! Plans `GROUP BY` and aggregate functions.
 
-use super::{GroupByStep, Plan, SelectList, VALUE_INDEX_LAYOUT, empty_row, position_to_index};
+use super::{GroupByStep, Plan, SelectList, VALUE_INDEX_LAYOUT, VALUE_SETS_LAYOUT, empty_row, position_to_index};
 use crate::aggregates::{self, AggregateCall, ValueIndex};
 use crate::ast::{Emit, Expression, ExpressionKind as Written, Select, WindowKind};
 use crate::compile::{CallResolver, Column, Compiler, cast_to};
@@ -11,13 +11,24 @@ use crate::formats::{Format, SerdeLayout};
 use crate::planner::relation::{Relation, SourceResolver};
 use crate::source::PSEUDO_COLUMNS;
 use crate::types::Type;
-use crate::value::Value;
+use crate::value::{Row, Value};
 
 /// Returns whether an expression contains an aggregate function.
 pub(super) fn has_aggregate(written: &Expression) -> bool {
     let mut has = matches!(&written.kind, Written::Call { name, .. } if aggregates::find_aggregate(name).is_some());
     written.for_each_child(&mut |part| has |= has_aggregate(part));
     has
+}
+
+impl GroupByStep {
+    /// Returns the state of an empty group that has no value index.
+    pub(crate) fn initial_state(&self) -> Row {
+        let state = |call: &AggregateCall| match self.has_value_sets && call.is_count_distinct() {
+            true => Value::Array([].into()),
+            false => call.initial_state(),
+        };
+        Row(self.aggregates.iter().map(state).collect())
+    }
 }
 
 impl Plan {
@@ -31,6 +42,9 @@ impl Plan {
             if group.has_value_index {
                 text.push_str(VALUE_INDEX_LAYOUT);
             }
+            if group.has_value_sets {
+                text.push_str(VALUE_SETS_LAYOUT);
+            }
         }
     }
 
@@ -39,7 +53,8 @@ impl Plan {
     /// computed in the same process.
     pub(crate) fn state_fingerprint(&self) -> String {
         let group = self.group.as_ref().map(|group| {
-            let layout = (group.has_value_index, group.keeps_null_groups, group.drops_empty_groups);
+            let layout =
+                (group.has_value_index, group.has_value_sets, group.keeps_null_groups, group.drops_empty_groups);
             (&group.group_exprs, &group.aggregates, &group.window, layout)
         });
         format!("{:?} {group:?}", self.relation)
@@ -285,7 +300,7 @@ fn plan_group_step(
     aggregates: Vec<AggregateCall>,
     having: Option<Expr>,
 ) -> Result<GroupByStep> {
-    // A row belongs to several hopping windows, and sessions merge, so these windows keep their values in their state.
+    // A row belongs to several hopping windows, and sessions merge, so these windows use value sets instead.
     let can_index = select.window.as_ref().is_none_or(|window| matches!(window.window_kind, WindowKind::Tumbling(_)));
     let mut indexes = aggregates.iter().filter_map(|call| call.value_index(relation.is_table));
     let needs_index = indexes.any(|index| index != ValueIndex::Distinct || sources.indexes_distinct_values());
@@ -298,6 +313,9 @@ fn plan_group_step(
         keeps_null_groups,
         key: group_key_layout(select.pos, format, &group_exprs)?,
         has_value_index,
+        has_value_sets: !can_index
+            && sources.has_value_sets()
+            && aggregates.iter().any(AggregateCall::is_count_distinct),
         drops_empty_groups: is_view_of_table && !group_exprs.is_empty(),
         window: select.window.clone(),
         emits_final: select.emit == Some(Emit::Final),
