@@ -1,17 +1,28 @@
 //! The limits of a statement on memory, disk space and uninterrupted CPU time.
+//!
+//! DataFusion reserves memory only for the rows that an operator retains. Three modules bound the batches in flight:
+//! `inputs` splits a batch before an operator makes it larger, `calls` reserves memory for the results of functions,
+//! and `attempt` runs a query again if a different plan needs less memory.
 
+mod attempt;
+mod calls;
 mod checkpoint;
 mod coalesce;
+mod estimates;
+mod inputs;
 mod interrupt;
 mod joins;
 mod memory;
 mod planning;
+mod sizes;
 mod spill;
 mod windows;
 
+pub(crate) use attempt::{Attempt, PlanOptions, await_release};
 pub(crate) use checkpoint::{add_checkpoints, is_checkpoint_line};
 pub(crate) use interrupt::{Interrupt, InterruptOnDrop};
 pub(crate) use planning::limit_planning;
+pub(crate) use sizes::{batch_bytes, split_batch};
 pub(crate) use windows::limit_windows;
 
 use datafusion::error::Result;
@@ -24,6 +35,9 @@ use std::sync::Arc;
 
 /// A statement gets one parallel partition for each multiple of this size in its memory limit.
 pub(crate) const MIN_PARTITION_BYTES: usize = 32 << 20;
+
+/// The size of the values that an operator or a function should compute in one step, unless one row needs more.
+const MAX_STEP_BYTES: usize = 4 << 20;
 
 /// Maximum number of spill files that one operator merges at a time. A merge without this limit takes all free memory,
 /// and leaves none for the operator that consumes its output.

@@ -1,18 +1,16 @@
-//! The functions and operators of continuous queries that standard SQL lacks, and limits on DataFusion's own functions.
+//! The functions and operators of continuous queries that standard SQL lacks.
 
 mod adapter;
 mod lambdas;
-mod limited;
 mod operators;
 
 pub(crate) use operators::TIME_COLUMNS;
 
 use adapter::Adapter;
-use datafusion::error::{DataFusionError, Result};
+use datafusion::error::Result;
 use datafusion::execution::{FunctionRegistry, SessionState, SessionStateBuilder};
 use datafusion::logical_expr::ScalarUDF;
 use lambdas::{LAMBDA_FUNCTIONS, LambdaFunction};
-use limited::{ESTIMATORS, Limited};
 use operators::Operators;
 use sql_planner::ScalarFunction;
 use std::sync::Arc;
@@ -23,8 +21,8 @@ const OMITTED: &str = "generate_series";
 /// A name that PostgreSQL lacks, and that has more overloads in continuous queries than in DataFusion.
 const OVERRIDDEN: &str = "instr";
 
-/// Maximum size in bytes of the results of one function for one batch of rows.
-const MAX_RESULT_BYTES: usize = 256 << 20;
+/// Maximum size in bytes of the results of one call, unless [`with_result_limit`] sets another.
+const MAX_RESULT_BYTES: usize = 4 << 20;
 
 /// Builds the session, and adds the functions whose names are still free.
 pub(crate) fn register(mut builder: SessionStateBuilder) -> Result<SessionState> {
@@ -39,14 +37,15 @@ pub(crate) fn register(mut builder: SessionStateBuilder) -> Result<SessionState>
     for (name, text_index) in LAMBDA_FUNCTIONS {
         state.register_udf(Arc::new(ScalarUDF::new_from_impl(LambdaFunction::new(name, text_index))))?;
     }
-    for (name, _) in ESTIMATORS {
-        let inner = state.udf(name)?;
-        state.register_udf(Arc::new(ScalarUDF::new_from_impl(Limited { name, inner })))?;
-    }
     Ok(state)
 }
 
-fn result_too_large(function: &str) -> DataFusionError {
-    let message = format!("the results of {function} would exceed {MAX_RESULT_BYTES} bytes; request shorter values");
-    DataFusionError::ResourcesExhausted(message)
+/// Returns a copy of `function` that fails with `ResourcesExhausted` before the results of one call exceed `max_bytes`.
+/// Returns `None` unless `function` is a function of continuous queries.
+pub(crate) fn with_result_limit(function: &ScalarUDF, max_bytes: usize) -> Option<ScalarUDF> {
+    if let Some(adapter) = function.inner().downcast_ref::<Adapter>() {
+        return Some(ScalarUDF::new_from_impl(adapter.with_result_limit(max_bytes)));
+    }
+    let lambda = function.inner().downcast_ref::<LambdaFunction>()?;
+    Some(ScalarUDF::new_from_impl(lambda.with_result_limit(max_bytes)))
 }

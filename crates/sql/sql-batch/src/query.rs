@@ -1,11 +1,11 @@
 //! A planned query and its execution.
 
-use crate::budget::{self, InterruptOnDrop};
+use crate::budget::{self, Attempt, InterruptOnDrop, PlanOptions};
 use crate::error::{BatchError, Result};
 use crate::resolve::Names;
 use crate::scan::ScanWarnings;
 use crate::threads::{Threads, until};
-use datafusion::arrow::array::{Array, ArrayRef, AsArray, RecordBatch, RecordBatchOptions, StringArray};
+use datafusion::arrow::array::{ArrayRef, AsArray, RecordBatch, RecordBatchOptions, StringArray};
 use datafusion::arrow::compute::{CastOptions, cast, cast_with_options};
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion::common::ScalarValue;
@@ -24,8 +24,9 @@ const MAX_PARAMETERS: usize = 65_535;
 /// The number of batches that a query queues for its reader.
 const READ_AHEAD_BATCHES: usize = 1;
 
-/// Maximum size in bytes of the strings in a result batch that has more than one row.
-const MAX_BATCH_TEXT_BYTES: usize = 16 << 20;
+/// Maximum size in bytes of a result batch that has more than one row. After a join, many rows can share one string,
+/// which the reader copies for each row.
+const MAX_BATCH_BYTES: usize = 16 << 20;
 
 /// A column of a query's result.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,52 +85,43 @@ impl PlannedQuery {
         if !self.parameter_types.is_empty() {
             return Err(BatchError::new("42P02", "the statement has parameters, but no values were supplied"));
         }
+        let plan = budget::limit_windows(self.plan.clone(), &statement.0, self.memory_limit_bytes)?;
+        let mut options = PlanOptions::fastest(&self.state);
+        loop {
+            let attempt = Attempt::new(&self.state, options, self.memory_limit_bytes, statement.0.clone());
+            let Err(error) = self.run_attempt(plan.clone(), &attempt, &batches).await else { return Ok(()) };
+            options = attempt.next_options(&error).ok_or(error)?;
+            drop(attempt);
+            budget::await_release(&self.state).await;
+            self.warnings.clear();
+        }
+    }
+
+    async fn run_attempt(
+        &self,
+        plan: LogicalPlan,
+        attempt: &Arc<Attempt>,
+        batches: &mpsc::Sender<RecordBatch>,
+    ) -> Result<()> {
         let fields = self.columns.iter().map(|column| Field::new(&column.name, column.data_type.clone(), true));
         let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
         let is_explain = is_explain(&self.plan);
-        let plan = budget::limit_windows(self.plan, &statement.0, self.memory_limit_bytes)?;
-        let plan = self.state.query_planner().create_physical_plan(&plan, &self.state).await?;
-        let plan = budget::add_checkpoints(plan, &statement.0, self.memory_limit_bytes)?;
+        let plan = budget::add_checkpoints(attempt.create_plan(plan, &self.state).await?, attempt)?;
         let mut stream = execute_stream(plan, self.state.task_ctx())?;
         while let Some(batch) = stream.next().await {
-            for part in split_batch(batch?) {
+            let batch = batch?;
+            if batch.num_rows() == 0 {
+                continue;
+            }
+            attempt.start_output()?;
+            for part in budget::split_batch(batch, |part| Result::Ok(budget::batch_bytes(part) <= MAX_BATCH_BYTES))? {
                 let part = if is_explain { plan_lines(&part, &schema)? } else { conform(&part, &schema)? };
-                if part.num_rows() > 0 && batches.send(part).await.is_err() {
+                if batches.send(part).await.is_err() {
                     return Ok(());
                 }
             }
         }
         Ok(())
-    }
-}
-
-/// Splits a batch to respect [`MAX_BATCH_TEXT_BYTES`]. After a join, many rows can share one string, which the reader
-/// copies for each row.
-fn split_batch(batch: RecordBatch) -> Vec<RecordBatch> {
-    let (rows, bytes) = (batch.num_rows(), text_bytes_of_columns(batch.columns()));
-    if rows <= 1 || bytes <= MAX_BATCH_TEXT_BYTES {
-        return vec![batch];
-    }
-    [batch.slice(0, rows / 2), batch.slice(rows / 2, rows - rows / 2)].into_iter().flat_map(split_batch).collect()
-}
-
-fn text_bytes_of_columns(columns: &[ArrayRef]) -> usize {
-    columns.iter().map(|column| text_bytes(column.as_ref())).sum()
-}
-
-/// Returns the total length of the string views in an array, counting a shared string once for each use.
-fn text_bytes(array: &dyn Array) -> usize {
-    let of_items = |items: &dyn Array, offsets: &[i32]| {
-        let (start, end) = (offsets[0] as usize, offsets[offsets.len() - 1] as usize);
-        text_bytes(items.slice(start, end - start).as_ref())
-    };
-    match array.data_type() {
-        // The low 32 bits of a view are its length.
-        DataType::Utf8View => array.as_string_view().views().iter().map(|view| *view as u32 as usize).sum(),
-        DataType::Struct(_) => text_bytes_of_columns(array.as_struct().columns()),
-        DataType::List(_) => of_items(array.as_list::<i32>().values().as_ref(), array.as_list::<i32>().value_offsets()),
-        DataType::Map(..) => of_items(array.as_map().entries(), array.as_map().value_offsets()),
-        _ => 0,
     }
 }
 

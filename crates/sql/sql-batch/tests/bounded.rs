@@ -4,6 +4,8 @@
 mod engine;
 #[path = "bounded/fixture.rs"]
 mod fixture;
+#[path = "bounded/memory.rs"]
+mod memory;
 #[path = "bounded/postgres.rs"]
 mod postgres;
 #[path = "bounded/scan.rs"]

@@ -159,8 +159,14 @@ pub(super) fn memory_limit(context: &ScenarioContext<'_>) -> Result<(), TestErro
     let response = std::fs::read_to_string(context.path("response")).context("response")?;
     ensure(response.contains("exceeds statement_memory_limit"), || "the push query exceeded no limit".to_owned())?;
     node.await_service_up("sql", 0)?;
-    // The values that an expression computes for one batch are not subject to the memory limit of a statement.
-    send(&format!("SELECT max(length(concat({}))) FROM wide", ["k"; 200].join(", ")))?;
+    // So does a bounded query that computes 50 MB for each row.
+    let large_value = format!("concat({})", ["k"; 1000].join(", "));
+    send(&format!("SELECT max(length({large_value})) FROM wide"))?;
+    let response = std::fs::read_to_string(context.path("response")).context("response")?;
+    ensure(response.contains("exceeded its memory limit"), || format!("the bounded query returned {response}"))?;
+    node.await_service_up("sql", 0)?;
+    // A continuous query may use 64 MiB to evaluate an expression, which is more than this process has left.
+    send(&format!("SELECT LEN({large_value}) AS n FROM wide EMIT CHANGES LIMIT 2000"))?;
     let (_, report) = node.await_service_up("sql", 1)?;
     ensure(report.ends_with("last exit: memory limit exceeded"), || report.clone())?;
     node.await_service_up("services", 0)?;

@@ -5,10 +5,13 @@
 //! statements. A checkpoint above every operator limits that delay to the work for one batch.
 //!
 //! For a window operator or a join with a filter, even the work for one batch has no bound. These operators hand the
-//! thread's other tasks to another thread while they run, and check an [`Interrupt`].
+//! thread's other tasks to another thread while they run, and check an [`Interrupt`](super::Interrupt).
+//!
+//! A checkpoint also sets the number of rows in the batches of its input, and splits them to suit its parent.
 
-use super::Interrupt;
+use super::Attempt;
 use super::coalesce::{coalesce, without_coalescing};
+use super::inputs::{Growth, is_join, limit_input};
 use super::joins::interruptible_join;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::utils::memory::RecordBatchMemoryCounter;
@@ -31,15 +34,12 @@ const NAME: &str = "CheckpointExec";
 const ALWAYS_ACCEPTED_BATCH_BYTES: usize = 256 << 20;
 
 /// Adds a checkpoint above every operator of a finished plan.
-pub(crate) fn add_checkpoints(
-    plan: Arc<dyn ExecutionPlan>,
-    interrupt: &Interrupt,
-    memory_limit_bytes: usize,
-) -> Result<Arc<dyn ExecutionPlan>> {
-    let max_batch_bytes = memory_limit_bytes.saturating_mul(2).max(ALWAYS_ACCEPTED_BATCH_BYTES);
-    let transformed = plan.transform_up(|mut input| {
-        let checkpoint =
-            |input, role| -> Arc<dyn ExecutionPlan> { Arc::new(CheckpointExec { input, role, max_batch_bytes }) };
+pub(crate) fn add_checkpoints(plan: Arc<dyn ExecutionPlan>, attempt: &Arc<Attempt>) -> Result<Arc<dyn ExecutionPlan>> {
+    let transformed = plan.transform_up(|input| {
+        let checkpoint = |input, role| -> Arc<dyn ExecutionPlan> {
+            Arc::new(CheckpointExec { input, role, growth: None, attempt: Arc::clone(attempt) })
+        };
+        let mut input = with_limited_inputs(input)?;
         if let Some(input) = without_coalescing(&input)? {
             return Ok(Transformed::yes(checkpoint(input, Role::Coalesce)));
         }
@@ -48,12 +48,41 @@ pub(crate) fn add_checkpoints(
             input = replace_children_if_necessary(input, vec![buffered])?;
         }
         let is_window = input.is::<WindowAggExec>() || input.is::<BoundedWindowAggExec>();
-        Ok(Transformed::yes(match interruptible_join(&input, interrupt)? {
+        Ok(Transformed::yes(match interruptible_join(&input, &attempt.interrupt)? {
             Some(join) => checkpoint(join, Role::RunBlocking),
             None => checkpoint(input, if is_window { Role::RunBlocking } else { Role::Yield }),
         }))
     })?;
     Ok(transformed.data)
+}
+
+/// Makes the checkpoints below `plan` split their batches to suit it.
+fn with_limited_inputs(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
+    let mut children: Vec<_> = plan.children().into_iter().cloned().collect();
+    for (index, child) in children.iter_mut().enumerate() {
+        if let Some(checkpoint) = child.downcast_ref::<CheckpointExec>()
+            && let Some(growth) = Growth::of(&plan, index)?
+        {
+            *child = Arc::new(CheckpointExec { growth: Some(Arc::new(growth)), ..checkpoint.clone() });
+        }
+    }
+    replace_children_if_necessary(plan, children)
+}
+
+fn with_batch_rows(context: Arc<TaskContext>, rows: usize) -> Arc<TaskContext> {
+    if context.session_config().batch_size() == rows {
+        return context;
+    }
+    Arc::new(TaskContext::new(
+        context.task_id(),
+        context.session_id(),
+        context.session_config().clone().with_batch_size(rows),
+        context.scalar_functions().clone(),
+        context.higher_order_functions().clone(),
+        context.aggregate_functions().clone(),
+        context.window_functions().clone(),
+        context.runtime_env(),
+    ))
 }
 
 /// Returns whether a line of `EXPLAIN ANALYZE` describes a checkpoint.
@@ -73,12 +102,13 @@ enum Role {
     Coalesce,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct CheckpointExec {
     input: Arc<dyn ExecutionPlan>,
     role: Role,
-    /// The memory pool does not count batches in flight, so this limit stops values that keep growing.
-    max_batch_bytes: usize,
+    /// How the parent can make the batches larger.
+    growth: Option<Arc<Growth>>,
+    attempt: Arc<Attempt>,
 }
 
 impl DisplayAs for CheckpointExec {
@@ -112,15 +142,17 @@ impl ExecutionPlan for CheckpointExec {
     }
 
     fn with_new_children(self: Arc<Self>, mut children: Vec<Arc<dyn ExecutionPlan>>) -> Result<Arc<dyn ExecutionPlan>> {
-        Ok(Arc::new(CheckpointExec { input: children.swap_remove(0), ..*self }))
+        Ok(Arc::new(CheckpointExec { input: children.swap_remove(0), ..Arc::unwrap_or_clone(self) }))
     }
 
     fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
-        let (mut input, limit) = (self.input.execute(partition, Arc::clone(&context))?, self.max_batch_bytes);
+        let rows = if is_join(&self.input) { self.attempt.plan.join_rows } else { self.attempt.plan.batch_rows };
+        let context = with_batch_rows(context, rows);
+        let mut input = self.input.execute(partition, Arc::clone(&context))?;
         let schema = input.schema();
         let input = match self.role {
             Role::Yield => input.boxed(),
-            Role::Coalesce => coalesce(input, context.session_config().batch_size()),
+            Role::Coalesce => coalesce(input, rows),
             Role::RunBlocking => {
                 stream::poll_fn(move |task| tokio::task::block_in_place(|| input.poll_next_unpin(task))).boxed()
             }
@@ -134,6 +166,12 @@ impl ExecutionPlan for CheckpointExec {
                 reserved.boxed()
             }
         };
+        let input = match &self.growth {
+            Some(growth) => limit_input(input, Arc::clone(growth), Arc::clone(&self.attempt), &context),
+            None => input,
+        };
+        // The memory pool does not count the results of window functions, so this limit stops values that keep growing.
+        let limit = self.attempt.memory_limit_bytes.saturating_mul(2).max(ALWAYS_ACCEPTED_BATCH_BYTES);
         let batches = input.then(move |batch| async move {
             tokio::task::yield_now().await;
             match batch {

@@ -3,7 +3,8 @@
 //! DataFusion's filter and repartition operators combine batches by the number of rows alone, and reserve no memory for
 //! them. With large records, one such batch would exceed the memory of the process.
 
-use datafusion::arrow::array::{ArrayRef, AsArray, RecordBatch};
+use super::batch_bytes;
+use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::compute::BatchCoalescer;
 use datafusion::error::Result;
 use datafusion::execution::SendableRecordBatchStream;
@@ -52,7 +53,7 @@ impl Coalescer {
         {
             match input.next().await.transpose()? {
                 Some(batch) => {
-                    self.buffered_bytes += batch.columns().iter().map(value_bytes).sum::<Result<usize>>()?;
+                    self.buffered_bytes += batch_bytes(&batch);
                     self.batches.push_batch(batch)?;
                 }
                 None => self.input = None,
@@ -67,12 +68,4 @@ impl Coalescer {
         }
         Ok(self.batches.next_completed_batch())
     }
-}
-
-/// Estimates the size of a column without the parts of its buffers that only other rows use.
-fn value_bytes(column: &ArrayRef) -> Result<usize> {
-    Ok(match column.as_string_view_opt() {
-        Some(strings) => strings.total_buffer_bytes_used(),
-        None => column.to_data().get_slice_memory_size()?,
-    })
 }

@@ -1,15 +1,21 @@
-//! Lets a join be interrupted while it compares rows.
+//! Lets a join be interrupted while it compares rows, and replaces hash joins with joins that can spill to disk.
 //!
 //! A join compares one batch with all candidate rows of its other side before it polls an input again. If no pair
 //! matches, it produces no batch either, so only its filter runs often enough to notice that the statement has ended.
 
 use super::Interrupt;
 use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::compute::SortOptions;
 use datafusion::arrow::datatypes::{FieldRef, Schema};
+use datafusion::common::config::ConfigOptions;
+use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::error::Result;
 use datafusion::logical_expr::ColumnarValue;
+use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::joins::utils::JoinFilter;
-use datafusion::physical_plan::joins::{HashJoinExec, NestedLoopJoinExec, NestedLoopJoinExecBuilder};
+use datafusion::physical_plan::joins::{
+    HashJoinExec, NestedLoopJoinExec, NestedLoopJoinExecBuilder, SortMergeJoinExec,
+};
 use datafusion::physical_plan::{ExecutionPlan, PhysicalExpr};
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -34,7 +40,57 @@ pub(super) fn interruptible_join(
     {
         return join.builder().with_filter(wrap(filter)).build_exec().map(Some);
     }
+    if let Some(join) = plan.downcast_ref::<SortMergeJoinExec>()
+        && let Some(filter) = join.filter()
+    {
+        let mut join = join.with_projection(join.projection.clone())?;
+        join.filter = wrap(filter);
+        return Ok(Some(Arc::new(join)));
+    }
     Ok(None)
+}
+
+/// Returns `plan` if a sort-merge join can replace it. Only a hash join implements the rules of `NOT IN` for `NULL`.
+fn replaceable_join(plan: &Arc<dyn ExecutionPlan>) -> Option<&HashJoinExec> {
+    plan.downcast_ref::<HashJoinExec>().filter(|join| !join.null_aware)
+}
+
+/// Returns whether [`UseSortMergeJoins`] would change the plan.
+pub(super) fn has_replaceable_join(plan: &Arc<dyn ExecutionPlan>) -> Result<bool> {
+    plan.exists(|plan| Ok(replaceable_join(plan).is_some()))
+}
+
+/// Replaces hash joins with sort-merge joins. Must precede the rules that sort and partition the inputs of operators.
+/// DataFusion's own setting for this has no effect on a plan with one partition.
+#[derive(Debug)]
+pub(super) struct UseSortMergeJoins;
+
+impl PhysicalOptimizerRule for UseSortMergeJoins {
+    fn name(&self) -> &str {
+        "use_sort_merge_joins"
+    }
+
+    fn schema_check(&self) -> bool {
+        true
+    }
+
+    fn optimize(&self, plan: Arc<dyn ExecutionPlan>, _: &ConfigOptions) -> Result<Arc<dyn ExecutionPlan>> {
+        let replaced = plan.transform_up(|plan| {
+            let Some(join) = replaceable_join(&plan) else { return Ok(Transformed::no(plan)) };
+            let merge = SortMergeJoinExec::try_new(
+                Arc::clone(join.left()),
+                Arc::clone(join.right()),
+                join.on().to_vec(),
+                join.filter().cloned(),
+                *join.join_type(),
+                vec![SortOptions::default(); join.on().len()],
+                join.null_equality(),
+            )?;
+            let merge = merge.with_projection(join.projection.as_deref().map(<[usize]>::to_vec))?;
+            Ok(Transformed::yes(Arc::new(merge) as Arc<dyn ExecutionPlan>))
+        })?;
+        Ok(replaced.data)
+    }
 }
 
 #[derive(Debug, Eq)]

@@ -1,20 +1,30 @@
-//! Lets planning be interrupted, and limits the size of the expressions that it creates.
+//! Lets planning be interrupted, and limits the size of the expressions and constants that it creates.
 //!
 //! Some rewrites copy an operand, so the size of a plan is not proportional to the length of its statement.
 
 use super::Interrupt;
+use super::calls::{Stage, ValueMemory, limit_calls, limit_expression};
 use crate::error::BatchError;
 use datafusion::common::DFSchema;
+use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
-use datafusion::error::Result;
+use datafusion::error::{DataFusionError, Result};
 use datafusion::execution::{SessionState, SessionStateBuilder};
-use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr, RawScalarExpr};
+use datafusion::logical_expr::planner::{
+    ExprPlanner, PlannerResult, RawBinaryExpr, RawScalarExpr, RelationPlanner, RelationPlannerContext, RelationPlanning,
+};
+use datafusion::logical_expr::simplify::SimplifyContext;
 use datafusion::logical_expr::{Expr, LogicalPlan};
-use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
+use datafusion::optimizer::simplify_expressions::ExprSimplifier;
+use datafusion::optimizer::{AnalyzerRule, ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
+use datafusion::sql::sqlparser::ast::{FunctionArg, FunctionArgExpr, TableFactor};
 use std::sync::Arc;
 
 /// Maximum number of nodes in the expressions of one operator. Even the longest `IN` list has fewer.
 const MAX_EXPRESSION_NODES: usize = 300_000;
+
+/// A long literal counts as one more node for each multiple of this size.
+const LITERAL_BYTES_PER_NODE: usize = 256;
 
 /// Maximum depth of function calls, which include arithmetic operators. DataFusion's analyzer cannot be interrupted,
 /// and its time grows with the cube of this depth.
@@ -27,12 +37,60 @@ pub(crate) fn limit_planning(template: &SessionState, interrupt: &Interrupt) -> 
     let mut builder = SessionStateBuilder::new_from_existing(template.clone());
     *builder.optimizer() = Some(Optimizer::with_rules(template.optimizers().iter().map(limit).collect()));
     builder.expr_planners().get_or_insert_default().insert(0, Arc::new(ExpressionLimits(interrupt.clone())));
-    builder
+    builder.relation_planners().get_or_insert_default().insert(0, Arc::new(ConstantLimits));
+    builder.with_analyzer_rule(Arc::new(ConstantLimits))
+}
+
+/// Limits the size of the constants that DataFusion computes during planning.
+#[derive(Debug)]
+struct ConstantLimits;
+
+impl AnalyzerRule for ConstantLimits {
+    fn name(&self) -> &str {
+        "limit_constants"
+    }
+
+    fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
+        limit_calls(plan, &ValueMemory::for_constants(), Stage::Planning)
+    }
+}
+
+impl RelationPlanner for ConstantLimits {
+    /// Computes the arguments of a table function within the limit, before DataFusion computes them without one.
+    fn plan_relation(
+        &self,
+        relation: TableFactor,
+        context: &mut dyn RelationPlannerContext,
+    ) -> Result<RelationPlanning> {
+        let arguments = match &relation {
+            TableFactor::Table { args: Some(args), .. } => args.args.as_slice(),
+            TableFactor::Function { args, .. } => args.as_slice(),
+            _ => return Ok(RelationPlanning::Original(Box::new(relation))),
+        };
+        let options = Arc::new(context.context_provider().options().clone());
+        let simplifier = ExprSimplifier::new(SimplifyContext::builder().with_config_options(options).build());
+        let (schema, memory) = (DFSchema::empty(), ValueMemory::for_constants());
+        for argument in arguments {
+            let (FunctionArg::Unnamed(value)
+            | FunctionArg::Named { arg: value, .. }
+            | FunctionArg::ExprNamed { arg: value, .. }) = argument;
+            let FunctionArgExpr::Expr(value) = value else { continue };
+            let value = simplifier.coerce(context.sql_expr_to_logical_expr(value.clone(), &schema)?, &schema)?;
+            simplifier.simplify(limit_expression(value, &schema, &memory, Stage::Planning)?.data)?;
+        }
+        if memory.is_exceeded() {
+            let message =
+                "the arguments of a table function exceeded the memory limit of constants; use smaller values";
+            return Err(DataFusionError::ResourcesExhausted(message.to_owned()));
+        }
+        Ok(RelationPlanning::Original(Box::new(relation)))
+    }
 }
 
 /// Adds the number of nodes that `expr` has after simplification, times `copies`, to `total`.
 fn count_nodes(expr: &Expr, copies: usize, total: &mut usize) -> Result<TreeNodeRecursion> {
-    *total += copies;
+    let literal_bytes = if let Expr::Literal(value, _) = expr { value.size() } else { 0 };
+    *total += copies * (1 + literal_bytes / LITERAL_BYTES_PER_NODE);
     if *total > MAX_EXPRESSION_NODES {
         return Err(
             BatchError::too_complex("operators after its expressions are expanded", MAX_EXPRESSION_NODES).into()
@@ -101,6 +159,17 @@ impl OptimizerRule for LimitedRule {
         self.interrupt.check()?;
         let mut total = 0;
         plan.apply_expressions(|expr| count_nodes(expr, 1, &mut total))?;
+        // Moving a filter below a projection replaces each reference to a column with a copy of its expression.
+        if let LogicalPlan::Filter(filter) = &plan
+            && let LogicalPlan::Projection(projection) = filter.input.as_ref()
+        {
+            let mut total = 0;
+            for (column, copies) in filter.predicate.column_refs_counts() {
+                if let Some(index) = projection.schema.maybe_index_of_column(column) {
+                    count_nodes(&projection.expr[index], copies, &mut total)?;
+                }
+            }
+        }
         self.rule.rewrite(plan, config)
     }
 }

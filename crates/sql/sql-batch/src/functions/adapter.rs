@@ -1,22 +1,28 @@
 //! Calls a scalar function of continuous queries from DataFusion, one row at a time.
 
-use super::{MAX_RESULT_BYTES, result_too_large};
+use super::MAX_RESULT_BYTES;
 use crate::columns::{array_to_values, arrow_type, sql_type, values_to_array};
 use datafusion::arrow::datatypes::DataType;
 use datafusion::error::{DataFusionError, Result};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility};
 use sql_planner::{ScalarCall, ScalarFunction, Type, Value};
 
-#[derive(Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Adapter {
     name: String,
     function: ScalarFunction,
     signature: Signature,
+    max_result_bytes: usize,
 }
 
 impl Adapter {
     pub(super) fn new(name: String, function: ScalarFunction) -> Adapter {
-        Adapter { name, function, signature: Signature::user_defined(Volatility::Immutable) }
+        let signature = Signature::user_defined(Volatility::Immutable);
+        Adapter { name, function, signature, max_result_bytes: MAX_RESULT_BYTES }
+    }
+
+    pub(super) fn with_result_limit(&self, max_result_bytes: usize) -> Adapter {
+        Adapter { max_result_bytes, ..self.clone() }
     }
 
     fn resolve(&self, arguments: &[DataType]) -> Result<ScalarCall> {
@@ -56,7 +62,9 @@ impl ScalarUDFImpl for Adapter {
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let call = self.resolve(&args.args.iter().map(ColumnarValue::data_type).collect::<Vec<_>>())?;
-        evaluate_rows(&self.name, &args, &call.result, |values, max_bytes| call.evaluate(values, max_bytes))
+        evaluate_rows(&self.name, &args, &call.result, self.max_result_bytes, |values, max_bytes| {
+            call.evaluate(values, max_bytes)
+        })
     }
 }
 
@@ -65,6 +73,7 @@ pub(super) fn evaluate_rows(
     function: &str,
     args: &ScalarFunctionArgs,
     result_type: &Type,
+    max_bytes: usize,
     evaluate: impl Fn(&[Value], usize) -> Option<(Value, usize)>,
 ) -> Result<ColumnarValue> {
     let mut columns = Vec::new();
@@ -75,8 +84,10 @@ pub(super) fn evaluate_rows(
     let (mut results, mut result_bytes) = (Vec::with_capacity(args.number_rows), 0_usize);
     for row in 0..args.number_rows {
         let values: Vec<Value> = columns.iter().map(|column| column[row.min(column.len() - 1)].clone()).collect();
-        let result = evaluate(&values, MAX_RESULT_BYTES.saturating_sub(result_bytes));
-        let (value, bytes) = result.ok_or_else(|| result_too_large(function))?;
+        let result = evaluate(&values, max_bytes.saturating_sub(result_bytes));
+        let (value, bytes) = result.ok_or_else(|| {
+            DataFusionError::ResourcesExhausted(format!("{function} exceeded its memory limit; use smaller values"))
+        })?;
         result_bytes += bytes;
         results.push(value);
     }

@@ -2,6 +2,7 @@
 //!
 //! The tokenizer replaces the lambdas of a call with their text, followed by the columns that they capture.
 
+use super::MAX_RESULT_BYTES;
 use super::adapter::{argument_type, evaluate_rows};
 use crate::columns::arrow_type;
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
@@ -16,17 +17,23 @@ use std::sync::Arc;
 /// The name of each function, and the number of arguments before its lambdas.
 pub(super) const LAMBDA_FUNCTIONS: [(&str, usize); 3] = [("transform", 1), ("filter", 1), ("reduce", 2)];
 
-#[derive(Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct LambdaFunction {
     name: &'static str,
     /// The index of the argument that holds the text of the lambdas.
     text_index: usize,
     signature: Signature,
+    max_result_bytes: usize,
 }
 
 impl LambdaFunction {
     pub(super) fn new(name: &'static str, text_index: usize) -> LambdaFunction {
-        LambdaFunction { name, text_index, signature: Signature::variadic_any(Volatility::Immutable) }
+        let signature = Signature::variadic_any(Volatility::Immutable);
+        LambdaFunction { name, text_index, signature, max_result_bytes: MAX_RESULT_BYTES }
+    }
+
+    pub(super) fn with_result_limit(&self, max_result_bytes: usize) -> LambdaFunction {
+        LambdaFunction { max_result_bytes, ..self.clone() }
     }
 
     fn compile(&self, text: Option<&ScalarValue>, fields: &[FieldRef]) -> Result<LambdaCall> {
@@ -68,6 +75,8 @@ impl ScalarUDFImpl for LambdaFunction {
             ColumnarValue::Array(texts) => ScalarValue::try_from_array(texts.as_ref(), 0)?,
         };
         let call = self.compile(Some(&text), &args.arg_fields)?;
-        evaluate_rows(self.name, &args, call.result_type(), |values, max_bytes| call.evaluate(values, max_bytes))
+        evaluate_rows(self.name, &args, call.result_type(), self.max_result_bytes, |values, max_bytes| {
+            call.evaluate(values, max_bytes)
+        })
     }
 }

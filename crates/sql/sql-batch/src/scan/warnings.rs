@@ -34,6 +34,11 @@ impl ScanWarnings {
         self.by_source.lock().iter().map(message).collect()
     }
 
+    /// Resets the counts before the statement reads its sources again.
+    pub(crate) fn clear(&self) {
+        self.by_source.lock().clear();
+    }
+
     /// Counts an unreadable record. Calls `reason` only if no earlier record has been counted.
     pub(super) fn add(&self, source: &Source, partition: i32, offset: i64, reason: impl FnOnce() -> String) {
         let mut by_source = self.by_source.lock();
