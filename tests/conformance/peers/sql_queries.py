@@ -4,6 +4,8 @@ Every query has one correct result in PostgreSQL:
 - LIMIT and order-dependent functions sort by a unique key.
 - Floats in the data are multiples of 1/8, so their sums do not depend on the order of the rows.
 - An approximate value, such as a quotient, is only returned or rounded. It is not compared, grouped or cast to text.
+- Equal intervals can have different fields, and a group or an extreme can return any of them. Such a result is only
+  counted or compared.
 - An expression that is meant to fail is evaluated for every row of a scan, so that no plan can skip it.
 """
 
@@ -19,7 +21,8 @@ COLUMNS = {
     "customers": dict(cust="int", name="text", city="text", credit="numeric", vip="bool", born="date"),
 }
 KEYS = {"orders": "id", "events": "id", "customers": "cust"}
-WORDS = ["tea", "Tea", "pot", "green tea", "", " pad ", "a_b", "50%", "it's", "Zürich", "x,y,z", "42", "naïve café"]
+WORDS = ["tea", "Tea", "pot", "green tea", "", " pad ", "a_b", "50%", "it's", "Zürich", "x,y,z", "42", "naïve café",
+         "Straße"]
 TYPES = ["int", "bigint", "numeric", "float", "text", "bool", "date", "timestamptz", "timestamp", "interval"]
 COMMON_TYPES = TYPES[:8]
 
@@ -27,6 +30,7 @@ COMMON_TYPES = TYPES[:8]
 CHOICES = {
     "cmp": ["=", "<>", "<", "<=", ">", ">="],
     "not": ["", "NOT "],
+    "setop": ["UNION", "INTERSECT", "INTERSECT ALL", "EXCEPT", "EXCEPT ALL"],
     "small": ["1", "2", "3", "7"],
     "offset": ["-2", "0", "1", "2", "5"],
     "places": ["-1", "0", "1", "2", "3"],
@@ -37,7 +41,7 @@ CHOICES = {
     "template": ["'YYYY-MM-DD'", "'HH24:MI:SS.MS'", "'Mon DD, YYYY'", "'FMDay, FMDD FMMonth'", "'IYYY-\"W\"IW'",
                  "'HH12:MI am'", "'YYYY \"Q\"Q'", "'Day DDD'", "'dy MONTH yy'"],
     "like": ["'t%'", "'%ea'", "'_o_'", "'%\\%'", "'a\\_b'", "'%'", "'%!%' ESCAPE '!'", "'%É%'"],
-    "regex": ["'^t'", "'e+'", "'[0-9]+'", "'(a|o)'", "'\\s'", "'^.{3}$'"],
+    "regex": ["'^t'", "'e+'", "'[0-9]+'", "'(a|o)'", "'\\s'", "'^.{3}$'", "'[[:alpha:]]{4}'"],
     "needle": ["'e'", "'tea'", "','", "' '", "'ü'"],
 }
 FORMS = {
@@ -46,7 +50,7 @@ FORMS = {
         "(- {int})", "abs({int})", "mod({int}, {=small})", "({int} / nullif({int}, 0))", "length({text})",
         "position({=needle} IN {text})", "strpos({text}, {text})", "ascii({text})", "octet_length({text})",
         "CAST({numeric} AS int)", "({float})::int", "({bool})::int", "({date} - {date})", "({int} & 6)",
-        "({int})::text::int",
+        "({int})::text::int", "(ARRAY[{int}, {int}, 7])[{int} % 4]",
     ],
     "bigint": [
         "({bigint} + {int})", "({int} - {bigint})", "({bigint} / {=small})", "({bigint} % 1000)", "abs({bigint})",
@@ -106,6 +110,23 @@ FORMS = {
         "({interval} / 4)", "age({timestamptz}, {timestamptz})", "({int} * INTERVAL '1 minute')",
     ],
 }
+# Intervals that are often equal although their fields differ.
+DURATIONS = [
+    "({@int} * INTERVAL '12 hours')", "({@int} * INTERVAL '1 day')", "({@int} % 3 * INTERVAL '1 month')",
+    "({@int} * INTERVAL '10 days')",
+]
+# Queries over `d`, which has a unique `id`, the intervals `x` and `y`, and an integer `n`.
+DURATION_QUERIES = [
+    "SELECT min(id), count(*) FROM d GROUP BY x", "SELECT count(*), x IS NULL FROM d GROUP BY ROLLUP (x, n)",
+    "SELECT count(*) FROM (SELECT DISTINCT x, y FROM d) s", "SELECT DISTINCT ON (x) id FROM d ORDER BY x, id",
+    "SELECT n, count(DISTINCT x), min(x) {=cmp} max(y) FROM d GROUP BY n", "SELECT id, nullif(x, y) FROM d",
+    "SELECT count(*) FROM (SELECT x FROM d {=setop} SELECT y FROM d) s",
+    "SELECT id FROM d WHERE x {=not}IN (SELECT y FROM d WHERE n = {=small})",
+    "SELECT id FROM d WHERE x {=cmp} ANY (SELECT y FROM d WHERE n = {=small})",
+    "SELECT d.id, e.id FROM d JOIN d e ON d.x = e.y", "SELECT string_agg(id::text, ',' ORDER BY x, id) FROM d",
+    "SELECT id, rank() OVER (ORDER BY x), count(*) OVER (PARTITION BY y) FROM d",
+    "SELECT id, sum(n) OVER (ORDER BY x GROUPS BETWEEN 1 PRECEDING AND CURRENT ROW) FROM d",
+]
 GENERIC_FORMS = [
     "CASE WHEN {bool} THEN {T} ELSE {T} END", "CASE WHEN {bool} THEN {T} WHEN {bool} THEN {T} END",
     "CASE {int} WHEN 1 THEN {T} WHEN 2 THEN NULL ELSE {T} END", "coalesce({T}, {T})", "nullif({T}, {T})",
@@ -132,7 +153,8 @@ AGGREGATES = [
     "string_agg({text}, ',' ORDER BY {key})", "percentile_cont(0.5) WITHIN GROUP (ORDER BY {@float})",
     "coalesce(sum({int}), 0)", "sum(CASE WHEN {bool} THEN 1 ELSE 0 END)", "avg({@timestamptz} - {@timestamptz})",
 ]
-RANKINGS = ["rank()", "dense_rank()", "percent_rank()", "cume_dist()", "count(*)", "sum({int})", "avg({numeric})"]
+RANKINGS = ["rank()", "dense_rank()", "percent_rank()", "cume_dist()", "count(*)", "sum({int})", "avg({numeric})",
+            "avg({=small})"]
 POSITIONS = ["row_number()", "ntile(4)", "lag({same})", "lead({int}, 2, 0)", "first_value({same})"]
 FRAMED = ["sum({numeric})", "sum({bigint})", "avg({int})", "min({ordered})", "count({same})", "last_value({same})",
           "nth_value({same}, 2)"]
@@ -200,7 +222,8 @@ class Generator:
     def query(self):
         """Returns a query, whether its rows are ordered, and whether it is meant to be able to fail."""
         shapes = [self.scan] * 5 + [self.grouped] * 4 + [self.sorted, self.windowed, self.subquery] * 2
-        shapes += [self.using, self.set_operation, self.derived, self.distinct, self.failing, self.recursive]
+        shapes += [self.using, self.set_operation, self.derived, self.distinct, self.failing, self.durations]
+        shapes += [self.guarded, self.recursive]
         shape = self.rng.choice(shapes[:-1] if self.rng.random() < 0.8 else shapes)
         return shape(), shape == self.sorted, shape == self.failing
 
@@ -280,15 +303,32 @@ class Generator:
     def failing(self):
         return f"SELECT {self.fill(self.rng.choice(FAILING_FORMS), Scope(a='orders'))} FROM orders a"
 
+    def guarded(self):
+        divisor, dividend = self.rng.choice(["a.cust", "a.qty"]), self.expression("int", Scope(a="orders"), 1)
+        test = self.rng.choice(["{0} <> 0 AND {1} / {0} > 1", "{0} = 0 OR {1} / {0} > 1"]).format(divisor, dividend)
+        return self.rng.choice([f"SELECT a.id FROM orders a WHERE {test}", f"SELECT a.id, {test} FROM orders a"])
+
+    def durations(self):
+        def duration():
+            return "CASE WHEN a.id % 2 = 0 THEN {} ELSE {} END".format(*self.rng.choices(DURATIONS, k=2))
+
+        rows = f"SELECT a.id, {duration()} AS x, {duration()} AS y, a.qty AS n FROM orders a"
+        return self.fill(f"WITH d AS ({rows}) {self.rng.choice(DURATION_QUERIES)}", Scope(a="orders"))
+
     def direction(self):
         return self.rng.choice(["", "", " DESC", " NULLS FIRST", " DESC NULLS LAST"])
 
     def sorted(self):
         source, scope = self.source()
-        first = self.rng.choice(["1", "v", self.grouping_key(scope)])
+        # The result column can have the name of an input column, which an expression in ORDER BY still reads.
+        name = self.rng.choice(["v", "v", "cust"])
+        keys = ["1", name, self.grouping_key(scope), "a.cust + 1" if "b." in scope.key else "cust + 1"]
+        first = self.rng.choice(keys)
         limit = self.rng.choice(["", " LIMIT 5", " LIMIT 10 OFFSET 3", " OFFSET 2 ROWS FETCH FIRST 4 ROWS ONLY"])
         value = self.expression(self.rng.choice(TYPES), scope)
-        return f"SELECT {value} AS v, {scope.key} FROM {source} ORDER BY {first}{self.direction()}, {scope.key}{limit}"
+        order = f"{first}{self.direction()}, {scope.key}"
+        items = f"{value} AS {name}, " + ", ".join(f"{key} AS k{at}" for at, key in enumerate(scope.key.split(", ")))
+        return f"SELECT {items} FROM {source} ORDER BY {order}{limit}"
 
     def distinct(self):
         source, scope = self.source()

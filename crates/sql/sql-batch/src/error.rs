@@ -1,6 +1,6 @@
 //! The error of a bounded query.
 
-use crate::columns::original_name;
+use crate::columns::DUPLICATE_SEPARATOR;
 use datafusion::arrow::error::ArrowError;
 use datafusion::common::SchemaError;
 use datafusion::error::DataFusionError;
@@ -60,8 +60,7 @@ impl From<DataFusionError> for BatchError {
         if let DataFusionError::SchemaError(cause, _) = error.find_root()
             && let SchemaError::FieldNotFound { field, valid_fields } = &**cause
             && valid_fields.iter().any(|known| {
-                known.name != field.name
-                    && original_name(&known.name) == field.name
+                known.name.strip_suffix(DUPLICATE_SEPARATOR) == Some(&field.name)
                     && (field.relation.is_none() || field.relation == known.relation)
             })
         {

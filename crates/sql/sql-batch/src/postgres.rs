@@ -5,7 +5,7 @@
 //! 1. [`rewrite_statement`] rewrites the syntax tree, and names the result columns.
 //! 2. Expression planners choose operators, casts and functions from the operand types. Comparisons remain
 //!    DataFusion's own expressions, so that filter pushdown and hash joins still apply.
-//! 3. An analyzer rule corrects the plans of set operations.
+//! 3. An analyzer rule corrects the plans of set operations, and the keys of groups, sorts and windows.
 //!
 //! `docs/book/sql-semantics.md` lists the remaining differences. `cargo xtask sql-diff` compares the results with those
 //! of a PostgreSQL server.
@@ -17,6 +17,7 @@ mod datetime;
 mod error;
 mod expressions;
 mod functions;
+mod intervals;
 mod kernel;
 mod numbers;
 mod operators;

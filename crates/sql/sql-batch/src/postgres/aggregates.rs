@@ -2,13 +2,16 @@
 //! work; only their inputs and results are converted.
 
 use super::datetime::INTERVAL;
-use super::error::unsupported;
+use super::error::{OUT_OF_RANGE, sql_error, unsupported};
 use super::functions::approximate;
-use super::kernel::Typed;
+use super::intervals;
+use super::kernel::{self, Typed, map_rows};
 use super::numbers::{self, Arithmetic, INEXACT_SCALE, MAX_DIGITS, decimal_type, digits_and_scale};
 use super::operators::arithmetic;
 use super::types::{Kind, TEXT};
-use datafusion::arrow::datatypes::DataType;
+use datafusion::arrow::array::{AsArray, BooleanArray, Float64Array};
+use datafusion::arrow::compute::nullif;
+use datafusion::arrow::datatypes::{DataType, Float64Type, Int64Type};
 use datafusion::common::{DFSchema, Result};
 use datafusion::functions_aggregate::count::count_udaf;
 use datafusion::functions_aggregate::sum::sum_udaf;
@@ -16,8 +19,8 @@ use datafusion::logical_expr::{AggregateUDF, Expr, WindowFunctionDefinition};
 use std::sync::Arc;
 
 /// The functions whose calls [`plan`] converts.
-pub(super) const CONVERTED: &str = "avg dense_rank lag lead ntile rank row_number stddev stddev_pop \
-                                    stddev_samp string_agg sum var_pop var_samp";
+pub(super) const CONVERTED: &str = "avg dense_rank lag lead max min ntile rank row_number stddev \
+                                    stddev_pop stddev_samp string_agg sum var_pop var_samp";
 
 /// The digits that a sum needs in addition to those of its input.
 const SUM_DIGITS: i32 = 10;
@@ -28,6 +31,12 @@ pub(super) fn plan(call: Expr, name: &str, args: &[Expr], schema: &DFSchema) -> 
     let planned = match (name, input()?) {
         ("sum", Some(input)) if args.len() == 1 => sum(&call, input)?,
         ("avg", Some(input)) if args.len() == 1 => average(&call, input)?,
+        ("min" | "max", Some(input)) => {
+            if !intervals::compares_by_length(&input.ty)? {
+                return Ok(call);
+            }
+            return Ok(intervals::decode(with_input(&call, None, intervals::encode(input.expr))));
+        }
         ("ntile", _) => Typed { expr: call, ty: DataType::UInt64 }.arrow_cast(&DataType::Int32),
         ("lag" | "lead", _) if args.iter().skip(1).any(Expr::any_column_refs) => {
             return unsupported(&format!("a variable offset or default in {name}"), "Use a constant, or COALESCE.");
@@ -37,9 +46,9 @@ pub(super) fn plan(call: Expr, name: &str, args: &[Expr], schema: &DFSchema) -> 
         }
         ("stddev" | "stddev_pop" | "var" | "var_pop", Some(input)) => {
             let is_exact = input.kind() != Kind::Float;
-            let expr = with_input(&call, None, input.coerce(&DataType::Float64)?.expr);
-            let result = Typed { expr, ty: DataType::Float64 };
-            if is_exact { approximate(result)? } else { result }
+            let input = input.coerce(&DataType::Float64)?;
+            let result = Typed { expr: with_input(&call, None, input.expr.clone()), ty: DataType::Float64 };
+            if is_exact { approximate(result)? } else { reject_overflow(&call, input, result) }
         }
         _ => Typed::of(call, schema)?,
     };
@@ -85,7 +94,29 @@ fn sum(call: &Expr, input: Typed) -> Result<Typed> {
             total(input.arrow_cast(&wide), wide.clone()).arrow_cast(&exact)
         }
         Kind::Interval => total(input, INTERVAL),
-        _ => total(input.coerce(&DataType::Float64)?, DataType::Float64),
+        _ => {
+            let input = input.coerce(&DataType::Float64)?;
+            reject_overflow(call, input.clone(), total(input, DataType::Float64))
+        }
+    })
+}
+
+/// Makes a float aggregate fail if its `result` is infinite or `NaN` although every value of its `input` is finite.
+fn reject_overflow(call: &Expr, input: Typed, result: Typed) -> Typed {
+    let non_finite = kernel::call("non_finite", vec![input], DataType::Float64, |args| {
+        let is_finite = BooleanArray::from_unary(args[0].as_primitive::<Float64Type>(), f64::is_finite);
+        Ok(nullif(&args[0], &is_finite)?)
+    });
+    let count = Typed { expr: with_input(call, Some(count_udaf()), non_finite.expr), ty: DataType::Int64 };
+    kernel::call("reject_overflow", vec![result, count], DataType::Float64, |args| {
+        let (results, counts) = (args[0].as_primitive::<Float64Type>(), args[1].as_primitive::<Int64Type>());
+        map_rows::<Float64Array, f64>(args, |row| match results.value(row) {
+            result if !result.is_finite() && counts.value(row) == 0 => {
+                Err(sql_error(OUT_OF_RANGE, "value out of range: an aggregate overflows double precision"))
+            }
+            // A NaN with the sign bit set would sort before all numbers instead of after them.
+            result => Ok(if result.is_nan() { f64::NAN } else { result }),
+        })
     })
 }
 

@@ -1,4 +1,4 @@
-//! Array literals, and comparisons with the elements of an array (`ANY` and `ALL`).
+//! Array literals, subscripts, and comparisons with the elements of an array (`ANY` and `ALL`).
 
 use super::error::{DATATYPE_MISMATCH, INVALID_TEXT, sql_error, unsupported};
 use super::kernel::{Typed, call};
@@ -6,10 +6,11 @@ use super::operators::{compare, exactly};
 use super::types::{Kind, TEXT, comparable, type_name, unify};
 use datafusion::arrow::array::{Array, ArrayRef, AsArray, BooleanArray, UInt64Array};
 use datafusion::arrow::compute::take;
-use datafusion::arrow::datatypes::DataType;
+use datafusion::arrow::datatypes::{DataType, Int64Type};
 use datafusion::common::{DFSchema, Result, ScalarValue};
-use datafusion::functions_nested::expr_fn::make_array;
-use datafusion::logical_expr::{ColumnarValue, Expr, Operator, lit};
+use datafusion::functions_nested::expr_fn::{array_element, array_slice, make_array};
+use datafusion::logical_expr::planner::{PlannerResult, RawFieldAccessExpr};
+use datafusion::logical_expr::{ColumnarValue, Expr, GetFieldAccess, Operator, lit};
 use datafusion::physical_expr_common::datum::apply_cmp;
 use std::sync::Arc;
 
@@ -86,6 +87,24 @@ pub(super) fn cast(value: Typed, to: &DataType, schema: &DFSchema) -> Result<Typ
     let Some(elements) = elements(&value, schema)? else { return value.cast(to) };
     let elements = elements.into_iter().map(|element| Ok(cast(element, field.data_type(), schema)?.expr));
     Ok(Typed::of(make_array(elements.collect::<Result<_>>()?), schema)?.arrow_cast(to))
+}
+
+/// Plans `array[index]` and `array[start:stop]`. DataFusion would count a negative subscript from the end.
+pub(super) fn plan_subscript(raw: RawFieldAccessExpr, schema: &DFSchema) -> Result<PlannerResult<RawFieldAccessExpr>> {
+    let position = |subscript: Expr| -> Result<Expr> {
+        let subscript = Typed::of(subscript, schema)?.coerce(&DataType::Int64)?;
+        let clamped = call("subscript", vec![subscript], DataType::Int64, |args| {
+            Ok(Arc::new(args[0].as_primitive::<Int64Type>().unary::<_, Int64Type>(|subscript| subscript.max(0))))
+        });
+        Ok(clamped.expr)
+    };
+    Ok(match raw.field_access {
+        GetFieldAccess::ListIndex { key } => PlannerResult::Planned(array_element(raw.expr, position(*key)?)),
+        GetFieldAccess::ListRange { start, stop, stride } => {
+            PlannerResult::Planned(array_slice(raw.expr, position(*start)?, position(*stop)?, Some(*stride)))
+        }
+        GetFieldAccess::NamedStructField { .. } => PlannerResult::Original(raw),
+    })
 }
 
 /// Plans a call of [`ANY`] or [`ALL`]. Unlike DataFusion's, the result is NULL if it depends on a NULL element.

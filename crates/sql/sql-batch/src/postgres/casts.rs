@@ -5,7 +5,9 @@ use super::datetime::{
 };
 use super::error::{INVALID_TEXT, OUT_OF_RANGE, sql_error};
 use super::kernel::{checked_cast, integers, map_rows};
-use super::numbers::{decimal_rows, decimal_type, decimals_to_floats, digits_and_scale, parse_decimal, rescale};
+use super::numbers::{
+    decimal_rows, decimal_type, decimals_to_floats, digits_and_scale, floats_to_reals, parse_decimal, rescale,
+};
 use datafusion::arrow::array::{
     Array, ArrayRef, AsArray, BinaryArray, BooleanArray, Float64Array, Int64Array, IntervalMonthDayNanoArray,
     StringViewArray,
@@ -14,6 +16,7 @@ use datafusion::arrow::datatypes::{
     DataType, Decimal128Type, Float32Type, Float64Type, IntervalMonthDayNano, IntervalMonthDayNanoType, i256,
 };
 use datafusion::common::Result;
+use std::sync::Arc;
 
 /// Casts the only array in `args`. The planner has checked that PostgreSQL has such a cast.
 pub(super) fn cast_array(args: &[ArrayRef], to: &DataType) -> Result<ArrayRef> {
@@ -38,8 +41,11 @@ pub(super) fn cast_array(args: &[ArrayRef], to: &DataType) -> Result<ArrayRef> {
         (Timestamp(..), Date32) => map(|micros| Some(micros.div_euclid(DAY_US)))?,
         (Timestamp(..), Time64(_)) => map(|micros| Some(micros.rem_euclid(DAY_US)))?,
         (Timestamp(..), Timestamp(..)) => checked_cast(&args[0], &Int64)?,
-        _ => return checked_cast(&args[0], to),
+        _ => Arc::clone(&args[0]),
     };
+    if (converted.data_type(), to) == (&Float64, &Float32) {
+        return floats_to_reals(&converted);
+    }
     checked_cast(&converted, to)
 }
 
@@ -82,8 +88,12 @@ fn from_text(args: &[ArrayRef], to: &DataType) -> Result<ArrayRef> {
         }),
         DataType::Float32 | DataType::Float64 => map_rows::<Float64Array, f64>(args, |row| {
             let text = texts.value(row).trim();
-            let overflows = |value: &f64| value.is_infinite() && text.contains(|c: char| c.is_ascii_digit());
-            text.parse::<f64>().ok().filter(|value| !overflows(value)).ok_or_else(|| invalid("double precision", row))
+            let value = text.parse::<f64>().map_err(|_| invalid("double precision", row))?;
+            let mantissa = text.split_once(['e', 'E']).map_or(text, |(mantissa, _)| mantissa);
+            if (value.is_infinite() || value == 0.0) && mantissa.contains(|digit| matches!(digit, '1'..='9')) {
+                return Err(sql_error(OUT_OF_RANGE, format!("\"{text}\" is out of range for type double precision")));
+            }
+            Ok(value)
         }),
         DataType::Decimal128(_, scale) => decimal_rows(args, to, |row| {
             let (value, from) = parse_decimal(texts.value(row))?;

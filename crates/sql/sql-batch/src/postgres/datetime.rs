@@ -158,13 +158,6 @@ pub(super) fn scale_interval(value: Typed, factor: Typed, divides: bool) -> Type
     })
 }
 
-/// Returns the length by which PostgreSQL compares intervals: a month counts as 30 days, and a day as 24 hours.
-pub(super) fn interval_length(value: Typed) -> Typed {
-    interval_number("interval_length", value, 0, |months, days, micros| {
-        (months * 30 + days) * i128::from(DAY_US) + micros
-    })
-}
-
 /// Computes an unscaled decimal from the months, days and microseconds of an interval.
 fn interval_number(name: &str, value: Typed, scale: i32, function: fn(i128, i128, i128) -> i128) -> Typed {
     let ty = decimal_type(24 - scale, scale);

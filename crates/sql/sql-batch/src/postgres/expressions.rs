@@ -11,7 +11,7 @@ use super::{aggregates, arrays, functions, numbers, strings, subqueries};
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::expr::InList;
-use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr, RawScalarExpr};
+use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr, RawFieldAccessExpr, RawScalarExpr};
 use datafusion::logical_expr::{Between, Case, Expr, Like, Operator};
 
 /// The function that marks an expression for [`PostgresExpressions`].
@@ -23,6 +23,14 @@ pub(super) struct PostgresExpressions;
 impl ExprPlanner for PostgresExpressions {
     fn plan_binary_op(&self, raw: RawBinaryExpr, schema: &DFSchema) -> Result<PlannerResult<RawBinaryExpr>> {
         operators::plan(raw, schema)
+    }
+
+    fn plan_field_access(
+        &self,
+        raw: RawFieldAccessExpr,
+        schema: &DFSchema,
+    ) -> Result<PlannerResult<RawFieldAccessExpr>> {
+        arrays::plan_subscript(raw, schema)
     }
 
     fn plan_scalar(&self, raw: RawScalarExpr, schema: &DFSchema) -> Result<PlannerResult<RawScalarExpr>> {
@@ -63,7 +71,14 @@ fn resolve(expr: Expr, schema: &DFSchema) -> Result<Expr> {
             let value = values.remove(0);
             Expr::InList(InList::new(Box::new(value), values, list.negated))
         }
-        Expr::InSubquery(search) => subqueries::plan_in(search, schema)?,
+        Expr::InSubquery(mut search) => {
+            subqueries::plan_comparison(&mut search.expr, &mut search.subquery, schema)?;
+            Expr::InSubquery(search)
+        }
+        Expr::SetComparison(mut test) => {
+            subqueries::plan_comparison(&mut test.expr, &mut test.subquery, schema)?;
+            Expr::SetComparison(test)
+        }
         Expr::ScalarSubquery(subquery) => subqueries::plan_scalar(subquery, schema)?,
         Expr::Case(case) => resolve_case(case, schema)?,
         Expr::Like(like) => resolve_like(like, schema)?,

@@ -2,21 +2,21 @@
 
 use super::datetime::{self, DAY_US, INTERVAL, TIMESTAMP, timestamptz};
 use super::error::{UNDEFINED_FUNCTION, sql_error, unsupported};
+use super::intervals;
 use super::kernel::{Typed, call, integers, map_rows};
 use super::numbers::{self, Arithmetic, MAX_DIGITS, Rounding, decimal_type};
 use super::operators::{arithmetic, exactly};
 use super::patterns::Template;
 use super::strings::{self, text_literal};
 use super::types::{Kind, TEXT, type_name, unify};
-use datafusion::arrow::array::{Array, AsArray, Int64Array, IntervalMonthDayNanoArray, StringViewArray};
-use datafusion::arrow::datatypes::{DataType, Float64Type, IntervalMonthDayNanoType};
+use datafusion::arrow::array::{AsArray, Int64Array, StringViewArray};
+use datafusion::arrow::datatypes::{DataType, Float64Type};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::functions::core::expr_fn::nullif;
 use datafusion::functions::regex::regexp_match;
 use datafusion::functions::unicode::substr;
 use datafusion::functions_nested::expr_fn::array_element;
 use datafusion::logical_expr::{Expr, ScalarUDF, lit, when};
-use std::sync::Arc;
 
 /// DataFusion's functions that are used as they are. Some are extensions for arrays, maps and structs.
 const UNCHANGED: &str = "array_append array_concat array_element array_has array_prepend array_slice array_to_string \
@@ -24,15 +24,15 @@ const UNCHANGED: &str = "array_append array_concat array_element array_has array
                          map_values named_struct pi random string_to_array struct";
 
 /// DataFusion's functions whose arguments or result need a conversion.
-const ADAPTED: &str = "abs array_length ascii btrim character_length chr coalesce concat concat_ws greatest initcap \
-                       least left lower ltrim now nullif nvl octet_length regexp_like regexp_match regexp_replace \
-                       replace reverse right rtrim split_part starts_with strpos substr translate upper";
+const ADAPTED: &str = "abs array_length ascii btrim character_length chr coalesce concat concat_ws greatest least left \
+                       ltrim now nullif nvl octet_length regexp_like regexp_match regexp_replace replace reverse \
+                       right rtrim split_part starts_with strpos substr translate";
 
 /// The functions that are implemented here.
 pub(super) const IMPLEMENTED: &str = "acos age asin atan atan2 cbrt ceil ceiling cos date date_bin date_part \
-                                      date_trunc degrees exp extract floor ln log log10 lpad make_date mod numeric \
-                                      pow power radians repeat round rpad sign sin sqrt substring tan timezone \
-                                      to_char to_date to_timestamp trunc";
+                                      date_trunc degrees exp extract floor initcap ln log log10 lower lpad make_date \
+                                      mod numeric pow power radians repeat round rpad sign sin sqrt substring tan \
+                                      timezone to_char to_date to_timestamp trunc upper";
 
 /// The scale of decimals that are computed as floats, which have 15 significant digits.
 const APPROXIMATE_SCALE: i32 = 16;
@@ -82,6 +82,8 @@ fn coerce_all(args: &[Typed], parameters: &[DataType]) -> Result<Vec<Typed>> {
 
 fn adapted(function: &ScalarUDF, args: &[Typed], schema: &DFSchema) -> Result<Option<Expr>> {
     use DataType::Int64;
+    let has_intervals =
+        || args.iter().try_fold(false, |found, arg| intervals::compares_by_length(&arg.ty).map(|is| found || is));
     let converted = match (function.name(), args) {
         ("now", []) => return Ok(Some(Typed::of(function.call(Vec::new()), schema)?.expr)),
         ("array_length", [_]) => args.to_vec(),
@@ -92,13 +94,14 @@ fn adapted(function: &ScalarUDF, args: &[Typed], schema: &DFSchema) -> Result<Op
         ("nullif", [a, b]) if a.kind() == Kind::Float || b.kind() == Kind::Float => {
             return Ok(Some(numbers::float_nullif(exactly(unify(args.to_vec())?)?).expr));
         }
-        (name @ ("greatest" | "least"), _) if args.iter().any(|arg| arg.kind() == Kind::Interval) => {
-            return Ok(Some(extreme_interval(name, unify(args.to_vec())?).expr));
+        ("nullif", [_, _]) if has_intervals()? => return Ok(Some(intervals::nullif(unify(args.to_vec())?).expr)),
+        (name @ ("greatest" | "least"), _) if has_intervals()? => {
+            return Ok(Some(intervals::extreme(name, unify(args.to_vec())?).expr));
         }
         ("coalesce" | "greatest" | "least", [_, ..]) | ("nullif" | "nvl", [_, _]) => unify(args.to_vec())?,
         ("abs", [value]) if value.kind().is_number() => args.to_vec(),
         ("concat" | "concat_ws", [_, ..]) => args.iter().cloned().map(output_text).collect::<Result<Vec<_>>>()?,
-        ("ascii" | "character_length" | "initcap" | "lower" | "octet_length" | "reverse" | "upper", [_])
+        ("ascii" | "character_length" | "octet_length" | "reverse", [_])
         | ("btrim" | "ltrim" | "rtrim", [_] | [_, _])
         | ("starts_with" | "strpos", [_, _])
         | ("replace" | "translate", [_, _, _]) => coerce_all(args, &[TEXT, TEXT, TEXT])?,
@@ -115,21 +118,6 @@ fn adapted(function: &ScalarUDF, args: &[Typed], schema: &DFSchema) -> Result<Op
         _ => return Ok(None),
     };
     Ok(Some(function.call(exprs(converted))))
-}
-
-/// Computes `greatest` or `least` of intervals by their length. Of equal lengths, the first is chosen.
-fn extreme_interval(name: &str, args: Vec<Typed>) -> Typed {
-    let sign = if name == "greatest" { -1 } else { 1 };
-    call(name, args, INTERVAL, move |args| {
-        let extremes = (0..args[0].len()).map(|row| {
-            let present = args.iter().filter(|arg| arg.is_valid(row));
-            present.map(|arg| arg.as_primitive::<IntervalMonthDayNanoType>().value(row)).min_by_key(|value| {
-                let days = i128::from(value.months) * 30 + i128::from(value.days);
-                sign * (days * i128::from(DAY_US) * 1000 + i128::from(value.nanoseconds))
-            })
-        });
-        Ok(Arc::new(extremes.collect::<IntervalMonthDayNanoArray>()))
-    })
 }
 
 /// Appends the flags of a regular expression function. Only `g` and `i` mean the same in PostgreSQL and DataFusion.
@@ -161,6 +149,7 @@ fn text(name: &str, args: &[Typed]) -> Result<Option<Expr>> {
             array_element(regexp_match().call(exprs(arguments)), lit(1_i64))
         }
         ("substring", [_, _] | [_, _, _]) => substr().call(exprs(coerce_all(args, &[TEXT, Int64, Int64])?)),
+        ("initcap" | "lower" | "upper", [value]) => strings::change_case(name, value.clone().coerce(&TEXT)?).expr,
         ("repeat", [_, _]) => call(name, coerce_all(args, &[TEXT, Int64])?, TEXT, strings::repeat).expr,
         ("lpad" | "rpad", [_, _] | [_, _, _]) => {
             let mut args = coerce_all(args, &[TEXT, Int64, TEXT])?;
@@ -210,8 +199,10 @@ fn math(name: &str, args: &[Typed]) -> Result<Option<Typed>> {
         ("radians", [_]) => |x, _| x.to_radians(),
         _ => return Ok(None),
     };
-    let result = numbers::float_function(name, coerce_all(args, &[DataType::Float64, DataType::Float64])?, function);
     let has_decimals = args.iter().map(Typed::kind).max() == Some(Kind::Numeric);
+    // The name also selects the check for underflow, which does not apply to decimals.
+    let label = if has_decimals { format!("numeric {name}") } else { name.to_owned() };
+    let result = numbers::float_function(&label, coerce_all(args, &[DataType::Float64, DataType::Float64])?, function);
     Ok(Some(match name {
         "sign" if has_decimals => result.cast(&decimal_type(1, 0))?,
         "log" if args.len() == 2 => approximate(result)?,

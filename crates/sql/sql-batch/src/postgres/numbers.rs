@@ -5,7 +5,7 @@
 
 use super::error::{INVALID_TEXT, OUT_OF_RANGE, division_by_zero, sql_error};
 use super::kernel::{Typed, call, checked_cast, map_rows};
-use datafusion::arrow::array::{Array, ArrayRef, AsArray, Decimal128Array, Float64Array};
+use datafusion::arrow::array::{Array, ArrayRef, AsArray, Decimal128Array, Float32Array, Float64Array};
 use datafusion::arrow::compute::kernels::numeric;
 use datafusion::arrow::compute::nullif;
 use datafusion::arrow::datatypes::{DataType, Decimal128Type, Float64Type, i256};
@@ -109,6 +109,9 @@ pub(super) fn float_arithmetic(op: Arithmetic, left: Typed, right: Typed) -> Typ
                 Arithmetic::Divide => a / b,
                 Arithmetic::Modulo => a % b,
             };
+            if matches!(op, Arithmetic::Multiply | Arithmetic::Divide) && b != 0.0 {
+                reject_underflow(op.name(), result, a, b)?;
+            }
             finite(op.name(), result, a, b)
         })
     })
@@ -120,13 +123,17 @@ pub(super) fn float_function(
     args: Vec<Typed>,
     function: impl Fn(f64, f64) -> f64 + Send + Sync + 'static,
 ) -> Typed {
-    let owned_name = name.to_owned();
+    let (owned_name, can_underflow) = (name.to_owned(), matches!(name, "exp" | "pow" | "power" | "radians"));
     call(name, args, DataType::Float64, move |args| {
         let first = args[0].as_primitive::<Float64Type>();
         let last = args[args.len() - 1].as_primitive::<Float64Type>();
         map_rows::<Float64Array, f64>(args, |row| {
             let (a, b) = (first.value(row), last.value(row));
-            finite(&owned_name, function(a, b), a, b)
+            let result = function(a, b);
+            if can_underflow {
+                reject_underflow(&owned_name, result, a, b)?;
+            }
+            finite(&owned_name, result, a, b)
         })
     })
 }
@@ -148,6 +155,25 @@ pub(super) fn float_nullif([value, other]: [Typed; 2]) -> Typed {
         let [left, right] = [0, 1].map(|at| ColumnarValue::Array(Arc::clone(&args[at])));
         let is_equal = apply_cmp(Operator::Eq, &left, &right)?.into_array(args[0].len())?;
         Ok(nullif(&args[0], is_equal.as_boolean())?)
+    })
+}
+
+/// Rejects a result of zero for an operation that has no such result unless `a` is zero or an operand is infinite.
+fn reject_underflow(name: &str, result: f64, a: f64, b: f64) -> Result<()> {
+    if result == 0.0 && a != 0.0 && a.is_finite() && b.is_finite() {
+        return Err(sql_error(OUT_OF_RANGE, format!("value out of range: {name} underflows for {a:?}")));
+    }
+    Ok(())
+}
+
+/// Converts `double precision` values to `real`. Fails if a value overflows or underflows.
+pub(super) fn floats_to_reals(floats: &ArrayRef) -> Result<ArrayRef> {
+    let values = floats.as_primitive::<Float64Type>();
+    map_rows::<Float32Array, f32>(std::slice::from_ref(floats), |row| {
+        let (name, value) = ("the cast to real", values.value(row));
+        let real = value as f32;
+        reject_underflow(name, real.into(), value, value)?;
+        finite(name, real.into(), value, value).map(|_| real)
     })
 }
 

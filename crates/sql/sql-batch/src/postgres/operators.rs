@@ -4,8 +4,8 @@ use super::datetime::{self, DAY_US, INTERVAL, TIMESTAMP};
 use super::error::{UNDEFINED_FUNCTION, sql_error};
 use super::kernel::Typed;
 use super::numbers::{self, Arithmetic};
-use super::strings;
 use super::types::{Kind, TEXT, comparable, type_name, unify};
+use super::{intervals, strings};
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::{DFSchema, DataFusionError, Result, internal_datafusion_err};
 use datafusion::logical_expr::planner::{PlannerResult, RawBinaryExpr};
@@ -55,6 +55,7 @@ pub(super) fn plan(raw: RawBinaryExpr, schema: &DFSchema) -> Result<PlannerResul
             binary_expr(left.coerce(&TEXT)?.expr, operator, strings::regex(right)?.expr)
         }
         Operator::Eq | Operator::NotEq if is_composite_value(&left) && is_composite_value(&right) => {
+            intervals::compares_by_length(&left.ty)?;
             binary_expr(left.expr, operator, right.expr)
         }
         _ => compare(left, operator, right)?,

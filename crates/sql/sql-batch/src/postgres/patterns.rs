@@ -3,21 +3,8 @@
 use super::datetime::{HOUR_US, MINUTE_US, SECOND_US, midnight, to_civil};
 use super::error::{INVALID_DATETIME, sql_error, unsupported};
 use datafusion::common::Result;
+use sql_planner::MONTH_NAMES;
 
-const MONTHS: [&str; 12] = [
-    "January",
-    "February",
-    "March",
-    "April",
-    "May",
-    "June",
-    "July",
-    "August",
-    "September",
-    "October",
-    "November",
-    "December",
-];
 const WEEKDAYS: [&str; 7] = ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
 
 /// All of PostgreSQL's patterns, including the unsupported ones, so that none is mistaken for literal text. A pattern
@@ -146,7 +133,7 @@ fn format_field(pattern: &str, padded: bool, micros: i64, zone: &str) -> Result<
     let civil = to_civil(micros)?;
     let number = |value: i16, width: usize| if padded { format!("{value:0width$}") } else { value.to_string() };
     let name = |name: &str| if padded { format!("{name:9}") } else { name.to_owned() };
-    let month = MONTHS[usize::from(civil.month().unsigned_abs()) - 1];
+    let month = MONTH_NAMES[usize::from(civil.month().unsigned_abs()) - 1];
     let weekday = WEEKDAYS[usize::from(civil.weekday().to_sunday_zero_offset().unsigned_abs())];
     Ok(match pattern {
         "YYYY" => number(civil.year(), 4),
@@ -186,7 +173,7 @@ fn take_number(text: &mut &str, digits: usize, limit: i64) -> Option<i64> {
 
 /// Removes the name of a month from the start of `text`, and returns the month's number.
 fn take_month(text: &mut &str, abbreviated: bool) -> Option<i64> {
-    for (number, name) in (1_i64..).zip(MONTHS) {
+    for (number, name) in (1_i64..).zip(MONTH_NAMES) {
         let name = if abbreviated { &name[..3] } else { name };
         let (start, rest) = text.split_at_checked(name.len()).unwrap_or_default();
         if start.eq_ignore_ascii_case(name) {

@@ -1,6 +1,7 @@
 //! Corrections of logical plans: set operations, and the order of intervals and floats.
 
-use super::datetime::{INTERVAL, interval_length};
+use super::error::unsupported;
+use super::intervals::{self, is_interval_key, use_length};
 use super::kernel::Typed;
 use super::numbers::merge_zeros;
 use super::operators::exactly;
@@ -12,10 +13,9 @@ use datafusion::functions_window::row_number::row_number_udwf;
 use datafusion::logical_expr::expr::WindowFunction;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::planner::{PlannedRelation, RelationPlanner, RelationPlannerContext, RelationPlanning};
-use datafusion::logical_expr::{
-    Aggregate, Distinct, Expr, ExprSchemable, Join, JoinType, LogicalPlan, LogicalPlanBuilder, Window,
-};
+use datafusion::logical_expr::{Aggregate, Distinct, Expr, Join, JoinType, LogicalPlan, LogicalPlanBuilder, Window};
 use datafusion::optimizer::AnalyzerRule;
+use datafusion::optimizer::analyzer::type_coercion::TypeCoercion;
 use datafusion::sql::sqlparser::ast::TableFactor;
 use std::sync::Arc;
 
@@ -93,8 +93,8 @@ fn rejoin(join: Join, left: LogicalPlan, right: LogicalPlan) -> Result<LogicalPl
         .map(LogicalPlan::Join)
 }
 
-/// Makes `INTERSECT ALL` and `EXCEPT ALL` count duplicates, sorts intervals by their length, and makes the two zeros
-/// of a float equal in sort keys.
+/// Makes `INTERSECT ALL` and `EXCEPT ALL` count duplicates, compares keys that are intervals by their length, and makes
+/// the two zeros of a float equal in sort keys.
 #[derive(Debug)]
 pub(super) struct PostgresPlans;
 
@@ -103,55 +103,116 @@ impl AnalyzerRule for PostgresPlans {
         "postgres_plans"
     }
 
-    fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
-        let corrected = plan.transform_up_with_subqueries(|plan| match plan {
-            LogicalPlan::Join(join) if ignores_duplicates(&join) => match_occurrences(join).map(Transformed::yes),
-            LogicalPlan::Sort(mut sort) => {
-                for key in &mut sort.expr {
-                    if key.expr.get_type(sort.input.schema().as_ref()).is_ok_and(|ty| ty == INTERVAL) {
-                        key.expr = interval_length(Typed { expr: key.expr.clone(), ty: INTERVAL }).expr;
-                    }
-                    merge_zeros(&mut key.expr, sort.input.schema());
-                }
-                Ok(Transformed::yes(LogicalPlan::Sort(sort)))
-            }
-            LogicalPlan::Distinct(Distinct::On(mut distinct)) => {
-                let order = distinct.sort_expr.iter_mut().flatten().map(|key| &mut key.expr);
-                distinct.on_expr.iter_mut().chain(order).for_each(|key| merge_zeros(key, distinct.input.schema()));
-                Ok(Transformed::yes(LogicalPlan::Distinct(Distinct::On(distinct))))
-            }
-            LogicalPlan::Window(Window { ref input, .. }) | LogicalPlan::Aggregate(Aggregate { ref input, .. }) => {
-                let (schema, names) = (Arc::clone(input.schema()), NamePreserver::new(&plan));
-                plan.map_expressions(|expr| {
-                    let name = names.save(&expr);
-                    let merged = expr.transform_up(|call| Ok(merge_zeros_in_call(call, &schema)))?;
-                    Ok(merged.update_data(|expr| name.restore(expr)))
-                })
-            }
-            other => Ok(Transformed::no(other)),
-        })?;
-        Ok(corrected.data)
+    fn analyze(&self, plan: LogicalPlan, config: &ConfigOptions) -> Result<LogicalPlan> {
+        let regrouped = plan.transform_up_with_subqueries(group_intervals)?;
+        // The new keys are nullable, so the schemas of the operators above them must be derived again.
+        let plan =
+            if regrouped.transformed { TypeCoercion::new().analyze(regrouped.data, config)? } else { regrouped.data };
+        Ok(plan.transform_up_with_subqueries(correct_keys)?.data)
     }
 }
 
-/// Applies [`merge_zeros`] to the keys of a window function or an ordered or distinct aggregate.
-fn merge_zeros_in_call(mut call: Expr, schema: &DFSchema) -> Transformed<Expr> {
+/// Corrects the operators that merge rows with equal intervals.
+fn group_intervals(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+    let has_intervals = |plan: &LogicalPlan| -> Result<bool> {
+        let mut fields = plan.schema().fields().iter();
+        fields.try_fold(false, |found, field| Ok(intervals::compares_by_length(field.data_type())? || found))
+    };
+    match plan {
+        LogicalPlan::Aggregate(aggregate) => intervals::group_by_length(aggregate),
+        LogicalPlan::Distinct(Distinct::All(input)) if has_intervals(&input)? => {
+            let columns = input.schema().columns().into_iter().map(Expr::Column).collect();
+            intervals::group_by_length(Aggregate::try_new(input, columns, Vec::new())?)
+        }
+        LogicalPlan::RecursiveQuery(ref query) if query.is_distinct && has_intervals(&plan)? => {
+            unsupported("a recursive UNION of intervals", "Use UNION ALL.")
+        }
+        other => Ok(Transformed::no(other)),
+    }
+}
+
+fn correct_keys(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+    match plan {
+        LogicalPlan::Join(mut join) if is_set_operation(&join) => {
+            for (left, right) in &mut join.on {
+                use_length(left, join.left.schema())?;
+                use_length(right, join.right.schema())?;
+            }
+            Ok(Transformed::yes(if ignores_duplicates(&join) {
+                match_occurrences(join)?
+            } else {
+                LogicalPlan::Join(join)
+            }))
+        }
+        LogicalPlan::Sort(mut sort) => {
+            sort.expr.iter_mut().try_for_each(|key| correct_key(&mut key.expr, sort.input.schema()))?;
+            Ok(Transformed::yes(LogicalPlan::Sort(sort)))
+        }
+        LogicalPlan::Distinct(Distinct::On(mut distinct)) => {
+            let order = distinct.sort_expr.iter_mut().flatten().map(|key| &mut key.expr);
+            distinct.on_expr.iter_mut().chain(order).try_for_each(|key| correct_key(key, distinct.input.schema()))?;
+            Ok(Transformed::yes(LogicalPlan::Distinct(Distinct::On(distinct))))
+        }
+        LogicalPlan::Window(Window { ref input, .. }) | LogicalPlan::Aggregate(Aggregate { ref input, .. }) => {
+            let (schema, names) = (Arc::clone(input.schema()), NamePreserver::new(&plan));
+            // The calls of one window operator must have equal keys. When DataFusion extracts a common subexpression
+            // from the keys, it adds an alias only in the calls that have none, so all calls get one here.
+            let needs_aliases = matches!(&plan, LogicalPlan::Window(window) if window.window_expr.len() > 1);
+            plan.map_expressions(|expr| {
+                let name = names.save(&expr);
+                let corrected = name.restore(expr.transform_up(|call| correct_call(call, &schema))?.data);
+                Ok(Transformed::yes(match corrected {
+                    Expr::WindowFunction(_) if needs_aliases => {
+                        let name = corrected.schema_name().to_string();
+                        corrected.alias(name)
+                    }
+                    other => other,
+                }))
+            })
+        }
+        other => Ok(Transformed::no(other)),
+    }
+}
+
+/// Converts `key` so that Arrow sorts and hashes it as PostgreSQL does.
+fn correct_key(key: &mut Expr, schema: &DFSchema) -> Result<()> {
+    merge_zeros(key, schema);
+    use_length(key, schema)
+}
+
+/// Corrects the keys of a window function or an ordered or distinct aggregate.
+fn correct_call(mut call: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     match &mut call {
         Expr::WindowFunction(window) => {
-            let order = window.params.order_by.iter_mut().map(|key| &mut key.expr);
-            window.params.partition_by.iter_mut().chain(order).for_each(|key| merge_zeros(key, schema));
+            let params = &mut window.params;
+            if params.distinct {
+                correct_distinct_arguments(window.fun.name(), &mut params.args, schema)?;
+            }
+            let order = params.order_by.iter_mut().map(|key| &mut key.expr);
+            params.partition_by.iter_mut().chain(order).try_for_each(|key| correct_key(key, schema))?;
         }
-        Expr::AggregateFunction(aggregate) if aggregate.params.distinct => {
-            let order = aggregate.params.order_by.iter_mut().map(|key| &mut key.expr);
-            aggregate.params.args.iter_mut().chain(order).for_each(|key| merge_zeros(key, schema));
+        Expr::AggregateFunction(aggregate) => {
+            let params = &mut aggregate.params;
+            if params.distinct {
+                correct_distinct_arguments(aggregate.func.name(), &mut params.args, schema)?;
+            }
+            // A single key leaves the order of equal values open, so its zeros need not be merged.
+            let correct = if params.distinct || params.order_by.len() > 1 { correct_key } else { use_length };
+            params.order_by.iter_mut().try_for_each(|key| correct(&mut key.expr, schema))?;
         }
-        // A single key leaves the order of equal values open.
-        Expr::AggregateFunction(aggregate) if aggregate.params.order_by.len() > 1 => {
-            aggregate.params.order_by.iter_mut().for_each(|key| merge_zeros(&mut key.expr, schema));
-        }
-        _ => return Transformed::no(call),
+        _ => return Ok(Transformed::no(call)),
     }
-    Transformed::yes(call)
+    Ok(Transformed::yes(call))
+}
+
+fn correct_distinct_arguments(function: &str, args: &mut [Expr], schema: &DFSchema) -> Result<()> {
+    for arg in args {
+        if function != "count" && is_interval_key(arg, schema)? {
+            return unsupported("DISTINCT intervals in this aggregate", "Use SELECT DISTINCT in a subquery.");
+        }
+        correct_key(arg, schema)?;
+    }
+    Ok(())
 }
 
 /// Returns whether DataFusion planned this join for `INTERSECT` or `EXCEPT`. Before optimization, only they treat NULLs
@@ -163,8 +224,7 @@ fn is_set_operation(join: &Join) -> bool {
 
 /// Returns whether this set operation can have duplicates on the left. A window there means that it is corrected.
 fn ignores_duplicates(join: &Join) -> bool {
-    is_set_operation(join)
-        && !matches!(join.left.as_ref(), LogicalPlan::Distinct(Distinct::All(_)) | LogicalPlan::Window(_))
+    !matches!(join.left.as_ref(), LogicalPlan::Distinct(Distinct::All(_)) | LogicalPlan::Window(_))
 }
 
 /// Numbers the occurrences of each row on both sides, and adds that number to the join key.

@@ -5,16 +5,19 @@ use super::arrays::{ALL, ANY};
 use super::error::unsupported;
 use super::expressions::RESOLVE;
 use super::plans::SET_OPERATION;
+use crate::columns::DUPLICATE_SEPARATOR;
+use crate::syntax::quoted;
 use datafusion::common::{DataFusionError, Result};
 use datafusion::sql::sqlparser::ast::{
     AccessExpr, ArrayElemTypeDef, BinaryOperator, CastKind, CeilFloorKind, CharacterLength, DataType, DateTimeField,
     Distinct, ExactNumberInfo, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList, FunctionArguments,
     GroupByExpr, Ident, LimitClause, NamedWindowExpr, ObjectName, OrderBy, OrderByKind, Query, Select, SelectItem,
-    SetExpr, Statement, TableFactor, TimezoneInfo, TrimWhereField, UnaryOperator, Value, VisitMut, VisitorMut,
-    WindowFrameBound, WindowSpec, WindowType, visit_expressions, visit_expressions_mut,
+    SetExpr, Statement, TableFactor, TableWithJoins, TimezoneInfo, TrimWhereField, UnaryOperator, Value, VisitMut,
+    VisitorMut, WindowFrameBound, WindowSpec, WindowType, visit_expressions, visit_expressions_mut,
 };
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::parser::Parser;
+use std::collections::HashSet;
 use std::ops::ControlFlow;
 
 /// Rewrites a statement whose names are normalized, and gives unnamed result columns PostgreSQL's names.
@@ -25,6 +28,10 @@ use std::ops::ControlFlow;
 pub(crate) fn rewrite_statement(statement: &mut Statement) -> Result<()> {
     VisitMut::visit(statement, &mut Rewriter).break_value().map_or(Ok(()), Err)
 }
+
+/// The alias of a query whose result columns [`rename_shadowing_columns`] has renamed. It starts with a zero-width
+/// space, so that it differs from the aliases of users.
+const RENAMED: &str = "\u{200b}renamed columns";
 
 struct Rewriter;
 
@@ -39,11 +46,12 @@ impl VisitorMut for Rewriter {
 
     fn post_visit_statement(&mut self, statement: &mut Statement) -> Flow {
         let Statement::Query(query) = statement else { return Flow::Continue(()) };
+        unwrap_result(query);
         flow(mark_set_operation(query))
     }
 
     fn pre_visit_query(&mut self, query: &mut Query) -> Flow {
-        flow(fetch_to_limit(query).and_then(|()| resolve_sort_keys(query)))
+        flow(fetch_to_limit(query).and_then(|()| rename_shadowing_columns(query)))
     }
 
     fn post_visit_query(&mut self, query: &mut Query) -> Flow {
@@ -265,8 +273,8 @@ fn rewrite_expr(expr: Expr) -> Result<Expr> {
 fn quantify(function: &str, left: Box<Expr>, compare_op: BinaryOperator, mut right: Box<Expr>) -> Expr {
     unmark(&mut right, |inner| matches!(inner, Expr::Subquery(_)));
     match *right {
-        Expr::Subquery(_) if function == ALL => Expr::AllOp { left, compare_op, right },
-        Expr::Subquery(_) => Expr::AnyOp { left, compare_op, right, is_some: false },
+        Expr::Subquery(_) if function == ALL => mark(Expr::AllOp { left, compare_op, right }),
+        Expr::Subquery(_) => mark(Expr::AnyOp { left, compare_op, right, is_some: false }),
         array => call(function, vec![text(&compare_op.to_string()), *left, array]),
     }
 }
@@ -274,9 +282,6 @@ fn quantify(function: &str, left: Box<Expr>, compare_op: BinaryOperator, mut rig
 fn rewrite_call(mut function: Function) -> Expr {
     if let Some(WindowType::WindowSpec(window)) = &mut function.over {
         unmark_frame(window);
-    }
-    if function.name.0.len() == 2 && function.name.0[0].as_ident().is_some_and(|name| name.value == "pg_catalog") {
-        function.name.0.remove(0);
     }
     match function_name(&function) {
         "variance" => function.name = ObjectName::from(vec![Ident::new("var_samp")]),
@@ -316,36 +321,99 @@ fn fetch_to_limit(query: &mut Query) -> Result<()> {
     Ok(())
 }
 
-/// Handles sort expressions that use a name of both an input column and a result column. PostgreSQL reads the input
-/// column, and DataFusion would read the result column.
-fn resolve_sort_keys(query: &mut Query) -> Result<()> {
-    let (SetExpr::Select(select), Some(OrderBy { kind: OrderByKind::Expressions(keys), .. })) =
-        (&*query.body, &mut query.order_by)
-    else {
-        return Ok(());
-    };
-    // The items after a wildcard have no known position.
-    let items: Vec<(String, &Expr)> = select.projection.iter().map_while(named_item).collect();
-    for key in keys.iter_mut().filter(|key| !matches!(key.expr, Expr::Identifier(_) | Expr::Value(_))) {
-        let shadowing = items.iter().find(|(name, expr)| {
-            !matches!(expr, Expr::Identifier(_)) && mentions(&key.expr, name) && mentions(expr, name)
-        });
-        let Some((name, _)) = shadowing else { continue };
-        let Some(index) = items.iter().position(|(_, expr)| **expr == key.expr) else {
-            let feature = format!("an ORDER BY expression with {name}, which is both an input and a result column,");
-            return unsupported(&feature, "Qualify the name with its table, or rename the result column.");
-        };
-        key.expr = number(index + 1);
+/// Renames the result columns whose names occur in an expression of `ORDER BY` or `DISTINCT ON`. PostgreSQL reads the
+/// input column there, and DataFusion would read the result column. An enclosing `SELECT` restores the names.
+fn rename_shadowing_columns(query: &mut Query) -> Result<()> {
+    let SetExpr::Select(select) = &mut *query.body else { return Ok(()) };
+    let mut keys: Vec<&mut Expr> = Vec::new();
+    if let Some(OrderBy { kind: OrderByKind::Expressions(order), .. }) = &mut query.order_by {
+        keys.extend(order.iter_mut().map(|key| &mut key.expr));
     }
+    if let Some(Distinct::On(on)) = &mut select.distinct {
+        keys.extend(on);
+    }
+    let mut inputs = HashSet::new();
+    for key in &mut keys {
+        while let Expr::Nested(inner) = key {
+            **key = take(inner);
+        }
+        if !matches!(key, Expr::Identifier(_)) {
+            collect_names(key, &mut inputs);
+        }
+    }
+    if inputs.is_empty() {
+        return Ok(());
+    }
+    let (mut names, mut is_renamed) = (Vec::new(), false);
+    for (position, item) in select.projection.iter_mut().enumerate() {
+        let name = named_item(item).map(|(name, _)| name);
+        names.push(name.clone());
+        let Some(name) = name.filter(|name| inputs.contains(name)) else { continue };
+        let expr = match item {
+            SelectItem::UnnamedExpr(Expr::Identifier(_) | Expr::CompoundIdentifier(_)) => continue,
+            SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => take(expr),
+            _ => continue,
+        };
+        let alias = quoted(&format!("{name}{DUPLICATE_SEPARATOR}{position}"));
+        for key in keys.iter_mut().filter(|key| matches!(key, Expr::Identifier(bare) if bare.value == name)) {
+            **key = Expr::Identifier(alias.clone());
+        }
+        (*item, is_renamed) = (SelectItem::ExprWithAlias { expr, alias }, true);
+    }
+    if is_renamed { restore_names(query, names) } else { Ok(()) }
+}
+
+/// Adds each part of the column references in `expr` to `names`.
+fn collect_names(expr: &Expr, names: &mut HashSet<String>) {
+    // The closure never breaks.
+    let _ = visit_expressions(expr, |expr| {
+        match expr {
+            Expr::Identifier(name) => names.extend([name.value.clone()]),
+            Expr::CompoundIdentifier(parts) => names.extend(parts.iter().map(|part| part.value.clone())),
+            _ => {}
+        }
+        ControlFlow::<()>::Continue(())
+    });
+}
+
+/// Wraps `query` in a `SELECT` that gives its columns `names`. `None` stands for a wildcard.
+fn restore_names(query: &mut Query, names: Vec<Option<String>>) -> Result<()> {
+    let Some(names) = names.into_iter().collect::<Option<Vec<String>>>() else {
+        let feature = "an ORDER BY expression with the name of a result column, next to this *,";
+        return unsupported(feature, "List the columns, or rename the result column.");
+    };
+    let columns: Vec<String> = (0..names.len()).map(|position| format!("c{position}")).collect();
+    let text = format!("SELECT 1 FROM (SELECT 1) AS \"{RENAMED}\" ({})", columns.join(", "));
+    let mut outer = Parser::new(&PostgreSqlDialect {}).try_with_sql(&text)?.parse_query()?;
+    if let SetExpr::Select(select) = &mut *outer.body
+        && let TableFactor::Derived { subquery, .. } = &mut select.from[0].relation
+    {
+        std::mem::swap(&mut **subquery, query);
+        let item = |(column, name): (&String, &String)| SelectItem::ExprWithAlias {
+            expr: Expr::Identifier(Ident::new(column)),
+            alias: quoted(name),
+        };
+        select.projection = columns.iter().zip(&names).map(item).collect();
+    }
+    *query = *outer;
     Ok(())
 }
 
-fn mentions(expr: &Expr, name: &str) -> bool {
-    let outcome = visit_expressions(expr, |expr| match expr {
-        Expr::Identifier(found) if found.value == name => ControlFlow::Break(()),
-        _ => ControlFlow::Continue(()),
-    });
-    outcome.is_break()
+/// Reverses [`restore_names`] for the result of a statement, because DataFusion drops the order of a subquery. The
+/// client still sees the original names, as for duplicate columns.
+fn unwrap_result(query: &mut Query) {
+    match &mut *query.body {
+        SetExpr::Query(inner) if query.order_by.is_none() => unwrap_result(inner),
+        SetExpr::Select(select) => {
+            if let [TableWithJoins { relation: TableFactor::Derived { subquery, alias: Some(alias), .. }, .. }] =
+                select.from.as_slice()
+                && alias.name.value == RENAMED
+            {
+                *query = (**subquery).clone();
+            }
+        }
+        _ => {}
+    }
 }
 
 /// Turns a set operation into `SELECT * FROM (..)` with an alias that has its types resolved.

@@ -1,13 +1,25 @@
-//! String functions and patterns for which DataFusion's versions differ from PostgreSQL's or have no size limit.
+//! String functions and patterns for which DataFusion's versions differ from PostgreSQL's.
 
-use super::error::{INVALID_PARAMETER, STRING_TOO_LONG, sql_error, unsupported};
+use super::error::{INVALID_PARAMETER, sql_error, unsupported};
 use super::kernel::{Typed, call, integers, map_rows};
 use super::types::TEXT;
-use datafusion::arrow::array::{ArrayRef, AsArray, StringViewArray};
+use datafusion::arrow::array::{ArrayRef, AsArray, StringViewArray, StringViewBuilder};
 use datafusion::common::{Result, ScalarValue};
+use std::sync::Arc;
 
-/// The most text that one call of `repeat`, `lpad` or `rpad` may produce for one batch of rows.
-const MAX_GENERATED_BYTES: usize = 64 << 20;
+/// The Unicode properties for the named classes of a regular expression. In Rust, these names match only ASCII.
+const NAMED_CLASSES: [(&str, &str); 10] = [
+    ("[:alnum:]", r"\p{Alphabetic}\d"),
+    ("[:alpha:]", r"[\p{Alphabetic}\d--0-9]"),
+    ("[:cntrl:]", r"\p{Cc}"),
+    ("[:graph:]", r"[^\s\p{Cc}\p{Cn}]"),
+    ("[:lower:]", r"\p{Lowercase}"),
+    ("[:print:]", r"[^\p{Cc}\p{Cn}]"),
+    ("[:punct:]", r"[^\s\p{Cc}\p{Cn}\p{Alphabetic}\d]"),
+    ("[:space:]", r"\s"),
+    ("[:upper:]", r"\p{Uppercase}"),
+    ("[:word:]", r"\p{Alphabetic}\d_"),
+];
 
 pub(super) fn text_literal(text: &str) -> Typed {
     Typed::literal(ScalarValue::Utf8View(Some(text.to_owned())))
@@ -24,13 +36,71 @@ fn map_text(name: &str, value: Typed, convert: fn(&str) -> Result<String>) -> Re
     }))
 }
 
+/// Computes `upper`, `lower` or `initcap`. Each character maps to one character, so `ß` has no uppercase form.
+pub(super) fn change_case(name: &str, value: Typed) -> Typed {
+    let (first_is_upper, rest_is_upper) = (name != "lower", name == "upper");
+    call(name, vec![value], TEXT, move |args| {
+        let (mut results, mut result) = (StringViewBuilder::with_capacity(args[0].len()), String::new());
+        for text in args[0].as_string_view() {
+            result.clear();
+            let mut is_upper = first_is_upper;
+            for character in text.unwrap_or_default().chars() {
+                result.push(if is_upper { to_upper(character) } else { to_lower(character) });
+                is_upper = rest_is_upper || (first_is_upper && !character.is_alphanumeric());
+            }
+            results.append_option(text.map(|_| &result));
+        }
+        Ok(Arc::new(results.finish()))
+    })
+}
+
+/// Applies Unicode's simple uppercase mapping. The standard library has only the full mapping.
+fn to_upper(character: char) -> char {
+    let distance = match character {
+        '\0'..='\x7f' => return character.to_ascii_uppercase(),
+        // Greek letters with an iota subscript are the only ones whose simple and full mappings both exist and differ.
+        '\u{1f80}'..='\u{1f87}' | '\u{1f90}'..='\u{1f97}' | '\u{1fa0}'..='\u{1fa7}' => 8,
+        '\u{1fb3}' | '\u{1fc3}' | '\u{1ff3}' => 9,
+        _ => {
+            let mut full = character.to_uppercase();
+            return full.next().filter(|_| full.next().is_none()).unwrap_or(character);
+        }
+    };
+    char::from_u32(u32::from(character) + distance).unwrap_or(character)
+}
+
+/// Applies Unicode's simple lowercase mapping, which is the first character of the full mapping.
+fn to_lower(character: char) -> char {
+    character.to_lowercase().next().unwrap_or(character)
+}
+
 /// Converts a regular expression to Rust's syntax, in which a dot does not match a newline by default.
 pub(super) fn regex(pattern: Typed) -> Result<Typed> {
     map_text("regex", pattern, |pattern| {
         let mut converted = "(?s)".to_owned();
-        let mut characters = pattern.chars();
-        while let Some(character) = characters.next() {
+        let (mut characters, mut in_brackets) = (pattern.chars(), false);
+        loop {
+            let rest = characters.as_str();
+            if in_brackets && let Some((name, class)) = NAMED_CLASSES.iter().find(|(name, _)| rest.starts_with(name)) {
+                converted.push_str(class);
+                characters = rest[name.len()..].chars();
+                continue;
+            }
+            let Some(character) = characters.next() else { break };
             converted.push(character);
+            // The number of bytes after `character` in which a closing bracket does not end the list.
+            let mut literal_bytes = 0;
+            if character == '[' && in_brackets {
+                literal_bytes = rest.find(":]").filter(|_| rest.starts_with("[:")).map_or(0, |end| end + 1);
+            } else if character == '[' {
+                in_brackets = true;
+                literal_bytes = ["[]", "[^]"].iter().find(|start| rest.starts_with(*start)).map_or(0, |s| s.len() - 1);
+            } else if character == ']' {
+                in_brackets = false;
+            }
+            let (literal, remaining) = characters.as_str().split_at(literal_bytes);
+            converted.push_str(literal);
+            characters = remaining.chars();
             if character == '\\' {
                 match characters.next() {
                     Some('y') => converted.push('b'),
@@ -86,22 +156,11 @@ pub(super) fn like_pattern(pattern: &str, escape: char) -> Result<Typed> {
     Ok(text_literal(&converted))
 }
 
-/// Adds `bytes` to the size of a result before they are allocated.
-fn reserve(total_bytes: &mut usize, bytes: usize) -> Result<()> {
-    *total_bytes = total_bytes.saturating_add(bytes);
-    if *total_bytes > MAX_GENERATED_BYTES {
-        let message = format!("requested length too large: the limit is {MAX_GENERATED_BYTES} bytes per batch of rows");
-        return Err(sql_error(STRING_TOO_LONG, message));
-    }
-    Ok(())
-}
-
 /// Computes `repeat(text, count)`.
 pub(super) fn repeat(args: &[ArrayRef]) -> Result<ArrayRef> {
-    let (texts, counts, mut total_bytes) = (args[0].as_string_view(), integers(&args[1])?, 0);
+    let (texts, counts) = (args[0].as_string_view(), integers(&args[1])?);
     map_rows::<StringViewArray, String>(args, |row| {
         let (text, count) = (texts.value(row), usize::try_from(counts.value(row)).unwrap_or(0));
-        reserve(&mut total_bytes, text.len().saturating_mul(count))?;
         Ok(text.repeat(count))
     })
 }
@@ -109,10 +168,8 @@ pub(super) fn repeat(args: &[ArrayRef]) -> Result<ArrayRef> {
 /// Computes `lpad(text, length, fill)` or `rpad(text, length, fill)`.
 pub(super) fn pad(args: &[ArrayRef], on_left: bool) -> Result<ArrayRef> {
     let (texts, lengths, fills) = (args[0].as_string_view(), integers(&args[1])?, args[2].as_string_view());
-    let mut total_bytes = 0;
     map_rows::<StringViewArray, String>(args, |row| {
         let (fill, length) = (fills.value(row), usize::try_from(lengths.value(row)).unwrap_or(0));
-        reserve(&mut total_bytes, length.saturating_mul(if fill.is_ascii() { 1 } else { 4 }))?;
         let kept: String = texts.value(row).chars().take(length).collect();
         let padding: String = fill.chars().cycle().take(length - kept.chars().count()).collect();
         Ok(if on_left { padding + &kept } else { kept + &padding })

@@ -1,6 +1,7 @@
 //! Plans subqueries in expressions.
 
 use super::error::{CARDINALITY_VIOLATION, sql_error};
+use super::intervals;
 use super::kernel::{Typed, call, map_rows};
 use super::operators::exactly;
 use super::types::unify;
@@ -9,23 +10,33 @@ use datafusion::arrow::compute::take;
 use datafusion::common::tree_node::TreeNode;
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::functions_aggregate::expr_fn::array_agg;
-use datafusion::logical_expr::expr::InSubquery;
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, Subquery};
 use std::sync::Arc;
 
-/// Converts the value or the row on the left of `IN (SELECT ..)` to the types that it is compared as.
-pub(super) fn plan_in(mut search: InSubquery, schema: &DFSchema) -> Result<Expr> {
-    let fields = search.subquery.subquery.schema().fields();
-    let values = match &mut *search.expr {
+/// Converts the value or the row on the left of `IN`, `ANY` or `ALL`, and the columns of the subquery on the right, to
+/// the types that they are compared as.
+pub(super) fn plan_comparison(left: &mut Expr, subquery: &mut Subquery, schema: &DFSchema) -> Result<()> {
+    let plan = Arc::clone(&subquery.subquery);
+    let fields = plan.schema().fields();
+    let values = match left {
         Expr::ScalarFunction(row) if row.name() == "struct" && fields.len() > 1 => row.args.as_mut_slice(),
         value => std::slice::from_mut(value),
     };
-    for (value, field) in values.iter_mut().zip(fields) {
+    let mut columns: Vec<Expr> = plan.schema().columns().into_iter().map(Expr::Column).collect();
+    for (position, (value, field)) in values.iter_mut().zip(fields).enumerate() {
         let item = Typed::of(Expr::Literal(ScalarValue::try_from(field.data_type())?, None), schema)?;
         let [converted, _] = exactly(unify(vec![Typed::of(value.clone(), schema)?, item])?)?;
         *value = converted.expr;
+        if intervals::compares_by_length(&converted.ty)? {
+            let column = Typed::of(columns[position].clone(), plan.schema())?.coerce(&converted.ty)?;
+            columns[position] = intervals::length(column.expr).alias(format!("interval length {position}"));
+            *value = intervals::length(std::mem::take(value));
+        }
     }
-    Ok(Expr::InSubquery(search))
+    if columns.iter().any(|column| !matches!(column, Expr::Column(_))) {
+        subquery.subquery = Arc::new(LogicalPlanBuilder::from(plan).project(columns)?.build()?);
+    }
+    Ok(())
 }
 
 /// Plans a scalar subquery. DataFusion converts a correlated one to a join only if it is aggregated, so the rows of any

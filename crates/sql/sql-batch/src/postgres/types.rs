@@ -2,8 +2,9 @@
 //! (PostgreSQL manual, chapter 10).
 
 use super::casts::cast_array;
-use super::datetime::{INTERVAL, TIME, TIMESTAMP, interval_length, timestamptz};
+use super::datetime::{INTERVAL, TIME, TIMESTAMP, timestamptz};
 use super::error::{CANNOT_CAST, DATATYPE_MISMATCH, sql_error, unsupported};
+use super::intervals;
 use super::kernel::{Typed, call, known_type};
 use super::numbers::{INEXACT_SCALE, MAX_DIGITS, decimal_type, digits_and_scale, parse_decimal};
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, TimeUnit};
@@ -241,7 +242,8 @@ pub(super) fn comparable(mut values: Vec<Typed>) -> Result<Vec<Expr>> {
         let wide = DataType::Decimal256(76, scale as i8);
         return values.into_iter().map(|value| Ok(value.into_numeric()?.arrow_cast(&wide).expr)).collect();
     }
-    let key = |value: Typed| if value.kind() == Kind::Interval { interval_length(value).expr } else { value.expr };
+    let is_interval = intervals::compares_by_length(&ty)?;
+    let key = |value: Typed| if is_interval { intervals::length(value.expr) } else { value.expr };
     Ok(unify(values)?.into_iter().map(key).collect())
 }
 

@@ -261,7 +261,6 @@ fn constructs_that_would_differ_from_postgres_are_rejected() {
         "SELECT k::char(3) FROM t",
         "SELECT to_char(ts, 'J') FROM t",
         "SELECT id FROM t ORDER BY k FETCH FIRST 1 ROWS WITH TIES",
-        "SELECT -id AS id FROM t ORDER BY id + 1",
     ] {
         assert_eq!(fixture.error(sql).sqlstate, "0A000", "{sql}");
     }
@@ -271,4 +270,216 @@ fn constructs_that_would_differ_from_postgres_are_rejected() {
 fn equality_of_different_integer_types_is_an_equijoin() {
     let plan = fixture().rows("EXPLAIN VERBOSE SELECT a.id FROM t a JOIN t b ON a.id + 1 = b.big").join("\n");
     assert!(plan.contains("HashJoinExec") || plan.contains("SortMergeJoinExec"), "{plan}");
+}
+
+/// Runs each query after `prefix`, and compares its rows or its error code with the expected text.
+#[track_caller]
+fn assert_results(prefix: &str, cases: &[(&str, &str)]) {
+    let fixture = fixture();
+    let mismatch = |(sql, expected): &(&str, &str)| {
+        let (found, detail) = match fixture.run(&format!("{prefix}{sql}")) {
+            Ok(output) => (output.rows().join(", "), String::new()),
+            Err(error) => (format!("error {}", error.sqlstate), error.message),
+        };
+        (found != *expected).then(|| format!("{sql}\n  expected {expected}\n  found {found} {detail}"))
+    };
+    let mismatches: Vec<String> = cases.iter().filter_map(mismatch).collect();
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
+}
+
+/// Rows 1 and 2 are equal, as are rows 3 and 4. Row 5 is the longest and row 6 the shortest.
+const INTERVALS: &str = "WITH v (id, i) AS (VALUES (1, INTERVAL '1 day'), (2, INTERVAL '24 hours'), \
+                         (3, INTERVAL '1 month'), (4, INTERVAL '30 days'), (5, INTERVAL '1000 hours'), \
+                         (6, INTERVAL '-1 month 31 days -1 hour'), (7, NULL)) ";
+
+#[test]
+fn equal_intervals_form_one_group() {
+    let cases = [
+        (
+            "SELECT EXTRACT(epoch FROM i)::int / 3600, count(*) FROM v GROUP BY i ORDER BY i",
+            "23|1, 24|2, 720|2, 1000|1, NULL|1",
+        ),
+        ("SELECT i::text AS s, min(id) FROM v GROUP BY i HAVING i > '31 days'", "1000:00:00|5"),
+        (
+            "SELECT i IS NULL, grouping(i), count(*) FROM v WHERE id < 3 GROUP BY ROLLUP (i) ORDER BY 2",
+            "false|0|2, true|1|2",
+        ),
+        ("SELECT count(*) FROM v GROUP BY i * 2, id > 3 ORDER BY 1", "1, 1, 1, 1, 1, 2"),
+        (
+            "SELECT EXTRACT(epoch FROM i)::int / 3600 FROM (SELECT DISTINCT i FROM v) d ORDER BY i",
+            "23, 24, 720, 1000, NULL",
+        ),
+        ("SELECT DISTINCT ON (i) id FROM v ORDER BY i, id DESC", "6, 2, 4, 5, 7"),
+        ("SELECT count(DISTINCT i), count(DISTINCT id) FROM v", "4|7"),
+        (
+            "SELECT count(DISTINCT i) FROM (SELECT DISTINCT INTERVAL '1 day' AS i UNION ALL SELECT INTERVAL '24:00') d",
+            "1",
+        ),
+    ];
+    assert_results(INTERVALS, &cases);
+}
+
+#[test]
+fn set_operations_compare_the_lengths_of_intervals() {
+    let cases = [
+        ("SELECT count(*) FROM (SELECT i FROM v UNION SELECT INTERVAL '720 hours') s", "5"),
+        ("SELECT count(*) FROM (SELECT i FROM v INTERSECT SELECT INTERVAL '720 hours') s", "1"),
+        ("SELECT count(*) FROM (SELECT i FROM v EXCEPT SELECT INTERVAL '720 hours') s", "4"),
+        ("SELECT count(*) FROM (SELECT i FROM v EXCEPT ALL SELECT INTERVAL '720 hours') s", "6"),
+        ("SELECT count(*) FROM (SELECT i FROM v INTERSECT ALL SELECT i * 30 FROM v) s", "3"),
+    ];
+    assert_results(INTERVALS, &cases);
+}
+
+#[test]
+fn subqueries_and_joins_compare_the_lengths_of_intervals() {
+    let cases = [
+        ("SELECT id FROM v WHERE i IN (SELECT INTERVAL '720 hours') ORDER BY id", "3, 4"),
+        ("SELECT id FROM v WHERE i NOT IN (SELECT i FROM v WHERE id IN (1, 3)) ORDER BY id", "5, 6"),
+        ("SELECT id FROM v WHERE (id, i) IN (SELECT id + 1, i FROM v) ORDER BY id", "2, 4"),
+        ("SELECT id FROM v WHERE i IN (SELECT s.i FROM v s WHERE s.id = v.id + 1) ORDER BY id", "1, 3"),
+        ("SELECT id FROM v WHERE i > ALL (SELECT i FROM v WHERE id < 5)", "5"),
+        ("SELECT id FROM v WHERE i = ANY (SELECT i FROM v WHERE id = 2) ORDER BY id", "1, 2"),
+        ("SELECT count(*) FROM v a JOIN v b USING (i)", "10"),
+    ];
+    assert_results(INTERVALS, &cases);
+}
+
+#[test]
+fn aggregates_and_windows_order_intervals_by_length() {
+    let cases = [
+        (
+            "SELECT min(i)::text, max(i)::text, (max(-i) FILTER (WHERE id > 4))::text, min(-i)::text FROM v",
+            "-1 mons +31 days -01:00:00|1000:00:00|1 mon -31 days +01:00:00|-1000:00:00",
+        ),
+        ("SELECT max(i)::text FROM v WHERE id > 6", "NULL"),
+        ("SELECT string_agg(id::text, '' ORDER BY i) FROM v WHERE id NOT IN (2, 4)", "61357"),
+        (
+            "SELECT rank() OVER (ORDER BY i), count(*) OVER (PARTITION BY i) FROM v ORDER BY id",
+            "2|2, 2|2, 4|2, 4|2, 6|1, 1|1, 7|1",
+        ),
+        ("SELECT count(*) OVER (ORDER BY i GROUPS 1 PRECEDING) FROM v ORDER BY id", "3, 3, 4, 4, 3, 1, 2"),
+        (
+            "SELECT (max(i) OVER (ORDER BY id ROWS 1 PRECEDING))::text FROM v WHERE id NOT IN (2, 4) ORDER BY id",
+            "1 day, 1 mon, 1000:00:00, 1000:00:00, -1 mons +31 days -01:00:00",
+        ),
+        ("SELECT nullif(i, '720 hours')::text FROM v WHERE id BETWEEN 2 AND 4 ORDER BY id", "24:00:00, NULL, NULL"),
+    ];
+    assert_results(INTERVALS, &cases);
+}
+
+#[test]
+fn order_by_expression_reads_input_columns() {
+    let cases = [
+        ("SELECT -id AS id FROM t ORDER BY id + 1", "-1, -2, -3"),
+        ("SELECT -id AS id FROM t ORDER BY t.id", "-1, -2, -3"),
+        ("SELECT -id AS id FROM t ORDER BY (id)", "-3, -2, -1"),
+        ("SELECT -id AS id FROM t ORDER BY id / 3, id", "-2, -1, -3"),
+        ("SELECT id AS p FROM t ORDER BY p + 1", "2, 1, 3"),
+        ("(SELECT (-id)::text AS id FROM t ORDER BY id * -1 LIMIT 2)", "-3, -2"),
+        ("SELECT s.id FROM (SELECT -id AS id FROM t ORDER BY id + 1 LIMIT 1) s", "-1"),
+        ("(SELECT -id AS id FROM t ORDER BY id + 1 LIMIT 1) UNION SELECT 5 ORDER BY id", "-1, 5"),
+        ("SELECT k, sum(id) AS id FROM t GROUP BY k ORDER BY max(id) DESC", "NULL|3, a|3"),
+        ("SELECT DISTINCT ON (p * 2 > 2.2) round(p) AS p FROM t WHERE id < 3 ORDER BY p * 2 > 2.2, id", "180"),
+        ("SELECT id AS total FROM t ORDER BY total + 1", "error 42703"),
+    ];
+    assert_results("", &cases);
+}
+
+#[test]
+fn subscripts_below_one_are_outside_the_array() {
+    let cases = [
+        (
+            "SELECT (ARRAY[7, 8])[id - 2], (ARRAY[7, 8])[-1], (ARRAY[7, 8])[NULL] FROM t ORDER BY id",
+            "NULL|NULL|NULL, NULL|NULL|NULL, 7|NULL|NULL",
+        ),
+        ("SELECT (ARRAY[7, 8, 9])[-1:2], (ARRAY[7, 8, 9])[1:-1], (ARRAY[7, 8, 9])[2:5]", "[7, 8]|[]|[8, 9]"),
+        ("SELECT (array_agg(id ORDER BY id))[-1], (array_agg(id ORDER BY id))[2] FROM t", "NULL|2"),
+    ];
+    assert_results("", &cases);
+}
+
+#[test]
+fn window_calls_can_share_a_computed_key() {
+    let cases = [
+        ("SELECT avg(2) OVER (PARTITION BY id % 2)::int FROM t", "2, 2, 2"),
+        (
+            "SELECT sum(1 + 1) OVER (ORDER BY id % 2), count(k) OVER (ORDER BY id % 2) FROM t ORDER BY id",
+            "6|2, 2|1, 6|2",
+        ),
+    ];
+    assert_results("", &cases);
+}
+
+#[test]
+fn left_operand_of_and_or_guards_the_right_operand() {
+    let cases = [
+        ("SELECT id FROM t WHERE id <> 1 AND 4 / (id - 1) > 2", "2"),
+        ("SELECT id FROM t WHERE id - 1 = 0 OR 4 / (id - 1) > 2 ORDER BY id", "1, 2"),
+        (
+            "SELECT id <> 1 AND 4 / (id - 1) > 2, id = 1 OR 4 / (id - 1) > 2 FROM t ORDER BY id",
+            "false|true, true|true, false|false",
+        ),
+        ("SELECT id FROM t WHERE id <> 1 AND 4 / (id - 1) > 2 AND 4 / (id - 1) < 9", "2"),
+        ("SELECT id FROM t GROUP BY id HAVING count(k) <> 0 AND 1 / count(k) = 1 ORDER BY id", "1, 2"),
+        ("SELECT a.id FROM t a JOIN t b ON a.k = b.k AND a.id <> b.id AND 1 / (a.id - b.id) > 0", "2"),
+        ("SELECT id FROM t WHERE id <> 2 AND 4 / (id - 1) > 2", "error 22012"),
+    ];
+    assert_results("", &cases);
+}
+
+#[test]
+fn floats_do_not_overflow_or_underflow_silently() {
+    let cases = [
+        ("SELECT sum('1e308'::float8) FROM t", "error 22003"),
+        ("SELECT avg('1e308'::float8) OVER () FROM t", "error 22003"),
+        ("SELECT stddev(id * '1e200'::float8) FROM t", "error 22003"),
+        ("SELECT sum(id * 'inf'::float8)::text, sum(id::float8)::text, sum(NULL::float8) FROM t", "Infinity|6|NULL"),
+        ("SELECT '1e-200'::float8 * '1e-200'::float8", "error 22003"),
+        ("SELECT '1e-200'::float8 / '1e200'::float8", "error 22003"),
+        ("SELECT exp(-1000 * id) FROM t", "error 22003"),
+        ("SELECT '1e-400'::float8", "error 22003"),
+        ("SELECT '1e-60'::float8::real", "error 22003"),
+        ("SELECT '1e60'::real", "error 22003"),
+        ("SELECT exp(-1000.0) < 0.1, 1 / 'inf'::float8 = 0, 2 * 0::float8 = '0e-5', 0 ^ 2 = 0", "true|true|true|true"),
+    ];
+    assert_results("", &cases);
+}
+
+#[test]
+fn letters_follow_unicode_one_character_at_a_time() {
+    let cases = [
+        (
+            "SELECT upper('straße ᾳé'), lower('İΟΔΟΣ'), initcap('ßa éCOLE-x1y'), upper(k) FROM t WHERE id = 3",
+            "STRAßE ᾼÉ|iοδοσ|ßa École-X1y|NULL",
+        ),
+        (
+            "SELECT 'é' ~ '^[[:alpha:]]$', 'É' ~ '[[:lower:]]', 'é' ~ '[^[:alnum:]]', '«' ~ '[[:punct:]]'",
+            "true|false|false|true",
+        ),
+        (
+            "SELECT 'é' ~ '[[:digit:][:alpha:]]', 'é' ~ '[][:alpha:]]', 'é' ~ '[x][:alpha:]', '1' ~ '[[:alpha:]]'",
+            "true|true|false|false",
+        ),
+    ];
+    assert_results("", &cases);
+}
+
+#[test]
+fn intervals_that_cannot_be_compared_by_length_are_rejected() {
+    let queries = [
+        "SELECT sum(DISTINCT i) FROM v",
+        "SELECT DISTINCT ARRAY[i] FROM v",
+        "SELECT ARRAY[i] = ARRAY[i * 2] FROM v",
+        "SELECT * FROM (WITH RECURSIVE r (i) AS (SELECT i FROM v UNION SELECT i FROM r) SELECT i FROM r) s",
+    ];
+    assert_results(INTERVALS, &queries.map(|sql| (sql, "error 0A000")));
+    let sql = "SELECT count(*) OVER (ORDER BY i RANGE INTERVAL '1 hour' PRECEDING) FROM v";
+    assert_results(INTERVALS, &[(sql, "error 42000")]);
+}
+
+#[test]
+fn result_column_keeps_the_name_of_a_sorted_input_column() {
+    let columns = fixture().run("SELECT id::text FROM t ORDER BY -id").expect("the query should run").columns;
+    assert_eq!((columns[0].name.as_str(), columns[0].stored_name.as_str()), ("id", "ID"));
 }
