@@ -4,7 +4,6 @@ use datafusion::arrow::error::ArrowError;
 use datafusion::common::{DataFusionError, Result, SchemaError};
 use std::fmt;
 
-pub(super) const STRING_TOO_LONG: &str = "54000";
 pub(super) const CARDINALITY_VIOLATION: &str = "21000";
 pub(super) const OUT_OF_RANGE: &str = "22003";
 pub(super) const INVALID_DATETIME: &str = "22007";
