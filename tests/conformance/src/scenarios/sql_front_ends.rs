@@ -129,6 +129,12 @@ fn check_local_views(node: &Node<'_>) -> Result<(), TestError> {
     await_output(&shell, "materialized view prices does not exist")?;
     shell.kill()?;
 
+    let copy = "STREAM copied AS SELECT * FROM items";
+    let input = format!("{declare}\nCREATE {copy};\nCREATE OR REPLACE {copy} WHERE eur > 1;\n\u{4}");
+    let shell = start_interactive_shell(node.context, &args, &input)?;
+    await_output(&shell, "replacing query CSAS_COPIED_1 requires a SQL server")?;
+    shell.await_exit(CLIENT_DEADLINE)?;
+
     let (create, read) = (create("names"), "SELECT item FROM names EMIT CHANGES LIMIT 3;");
     for statements in [
         format!("{declare} {create} {read} SHOW QUERIES;"),

@@ -183,6 +183,15 @@ impl LocalSession {
 
     /// Starts a persistent query. If the same statement has run before, the query resumes where it last stopped.
     async fn start_query(&mut self, query: Arc<PersistentQuery>) -> Result<(), Failure> {
+        let id_prefix = format!("{}_{}_", query.kind, query.into.name);
+        let running = self.queries.as_ref().map(QueryRunner::list).unwrap_or_default();
+        if query.kind != "INSERTQUERY"
+            && let Some(replaced) =
+                running.iter().find(|known| known.into == query.into.name && known.id.starts_with(&id_prefix))
+        {
+            let advice = "drop its stream or table and create it again";
+            return Err(Failure::msg(format!("replacing query {} requires a SQL server; {advice}", replaced.id)));
+        }
         let application = format!("sql-{}", to_file_name(&query.id));
         let (query, application) = self.session.prepare_standalone_query(&query, &application).await?;
         if self.queries.is_none() {
@@ -192,7 +201,7 @@ impl LocalSession {
         }
         self.started_query_count += 1;
         let (name, topic) = (&query.into.name, &query.into.topic);
-        let id = format!("{}_{name}_{}", query.kind, self.started_query_count);
+        let id = format!("{id_prefix}{}", self.started_query_count);
         let message = format!("writing {name} to topic {topic} until this process exits");
         if let Some(queries) = &mut self.queries {
             queries.start(&id, &application, query, false).await;
