@@ -94,7 +94,8 @@ pub(super) fn plan_subscript(raw: RawFieldAccessExpr, schema: &DFSchema) -> Resu
     let position = |subscript: Expr| -> Result<Expr> {
         let subscript = Typed::of(subscript, schema)?.coerce(&DataType::Int64)?;
         let clamped = call("subscript", vec![subscript], DataType::Int64, |args| {
-            Ok(Arc::new(args[0].as_primitive::<Int64Type>().unary::<_, Int64Type>(|subscript| subscript.max(0))))
+            let clamp = |subscript: i64| subscript.clamp(0, i32::MAX.into());
+            Ok(Arc::new(args[0].as_primitive::<Int64Type>().unary::<_, Int64Type>(clamp)))
         });
         Ok(clamped.expr)
     };

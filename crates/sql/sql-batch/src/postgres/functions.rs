@@ -19,7 +19,7 @@ use datafusion::functions_nested::expr_fn::array_element;
 use datafusion::logical_expr::{Expr, ScalarUDF, lit, when};
 
 /// DataFusion's functions that are used as they are. Some are extensions for arrays, maps and structs.
-const UNCHANGED: &str = "array_append array_concat array_element array_has array_prepend array_slice array_to_string \
+const UNCHANGED: &str = "array_append array_concat array_element array_prepend array_slice array_to_string \
                          cardinality current_date decode encode get_field make_array map map_extract map_keys \
                          map_values named_struct pi random string_to_array struct";
 

@@ -51,6 +51,7 @@ impl VisitorMut for Rewriter {
     }
 
     fn pre_visit_query(&mut self, query: &mut Query) -> Flow {
+        sort_distinct_by_position(query);
         flow(fetch_to_limit(query).and_then(|()| rename_shadowing_columns(query)))
     }
 
@@ -319,6 +320,25 @@ fn fetch_to_limit(query: &mut Query) -> Result<()> {
     let limit = Some(fetch.quantity.unwrap_or_else(|| number(1)));
     query.limit_clause = Some(LimitClause::LimitOffset { limit, offset, limit_by: Vec::new() });
     Ok(())
+}
+
+/// Replaces each `ORDER BY` expression of a `SELECT DISTINCT` with the position of the equal select item. DataFusion
+/// would require the columns of the expression to be selected.
+fn sort_distinct_by_position(query: &mut Query) {
+    let (SetExpr::Select(select), Some(OrderBy { kind: OrderByKind::Expressions(keys), .. })) =
+        (&*query.body, &mut query.order_by)
+    else {
+        return;
+    };
+    if select.distinct != Some(Distinct::Distinct) {
+        return;
+    }
+    for key in keys.iter_mut().filter(|key| !matches!(key.expr, Expr::Identifier(_) | Expr::Value(_))) {
+        // The items after a wildcard have no known position.
+        if let Some(index) = select.projection.iter().map_while(named_item).position(|(_, expr)| *expr == key.expr) {
+            key.expr = number(index + 1);
+        }
+    }
 }
 
 /// Renames the result columns whose names occur in an expression of `ORDER BY` or `DISTINCT ON`. PostgreSQL reads the

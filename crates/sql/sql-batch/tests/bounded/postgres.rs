@@ -381,6 +381,8 @@ fn order_by_expression_reads_input_columns() {
         ("(SELECT -id AS id FROM t ORDER BY id + 1 LIMIT 1) UNION SELECT 5 ORDER BY id", "-1, 5"),
         ("SELECT k, sum(id) AS id FROM t GROUP BY k ORDER BY max(id) DESC", "NULL|3, a|3"),
         ("SELECT DISTINCT ON (p * 2 > 2.2) round(p) AS p FROM t WHERE id < 3 ORDER BY p * 2 > 2.2, id", "180"),
+        ("SELECT DISTINCT -id AS id FROM t ORDER BY -id", "-3, -2, -1"),
+        ("SELECT DISTINCT id / 2 FROM t ORDER BY id / 2 DESC", "1, 0"),
         ("SELECT id AS total FROM t ORDER BY total + 1", "error 42703"),
     ];
     assert_results("", &cases);
