@@ -18,10 +18,13 @@ const LINE_BYTES_MAX: usize = 512 << 20;
 /// The maximum number of streams and tables whose columns are offered for completion.
 const MAX_DESCRIBED_SOURCES: usize = 50;
 
+/// Returns the value of a client config by name.
+type ConfigLookup = Box<dyn Fn(&str) -> Option<String>>;
+
 /// Finds a SQL server through the cluster's brokers.
 pub(super) struct ServerDiscovery {
     pub(super) client: Client,
-    pub(super) config: Box<dyn Fn(&str) -> Option<String>>,
+    pub(super) config: ConfigLookup,
     pub(super) credentials: Option<Credentials>,
 }
 
