@@ -29,6 +29,8 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("cases", nargs="*", help=f"any of {', '.join(CASES)}, or q0 to q22 (default: all)")
     parser.add_argument("--binary", required=True, help="a `thalweg` with `thalweg-sql` next to it (default: build it)")
     parser.add_argument("--baseline", help="an older `thalweg` to compare with in the join and in Nexmark")
+    script_help = "the baseline's Nexmark queries: nexmark_baseline.sql (default), or nexmark.sql for a recent build"
+    parser.add_argument("--baseline-script", default="nexmark_baseline.sql", metavar="FILE", help=script_help)
     parser.add_argument("--quick", action="store_true", help="use small sizes, to check only the results")
     for name, (description, default, quick) in SIZES.items():
         text = f"{description} (default: {default:,}; with --quick: {quick:,})"

@@ -21,7 +21,6 @@ from nexmark_events import START_MS, TOPICS, write_events
 from sql_node import IDLE_CORES, TIMEOUT_SECONDS, SqlNode, start_node
 
 QUERIES = [f"q{index}" for index in range(23)]
-SCRIPTS = {THALWEG: "nexmark.sql", BASELINE: "nexmark_baseline.sql"}
 # COUNT_DISTINCT takes quadratic time in the baseline, so both builds run these queries on fewer events.
 BASELINE_MAX_EVENTS = {"q15": 10_000, "q16": 10_000}
 POLL_SECONDS = 0.1
@@ -162,7 +161,7 @@ def run_queries(options: Namespace, queries: list[str], events: int, directory: 
     database, batch = duckdb.connect(), read_script("nexmark_duckdb.sql")
     database.execute(f"SET file_search_path = '{directory}'; {batch['declarations']}")
     expected = {query: ExpectedResult(database.sql(batch[query])) for query in queries}
-    scripts = {system: read_script(SCRIPTS[system]) for system in options.builds}
+    scripts = {THALWEG: read_script("nexmark.sql"), BASELINE: read_script(options.baseline_script)}
     for index in range(options.rounds):
         with ExitStack() as stack:
             nodes = {}
