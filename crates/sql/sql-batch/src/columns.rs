@@ -14,6 +14,7 @@ use datafusion::arrow::datatypes::{
 };
 use datafusion::arrow::error::ArrowError;
 use datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};
+use datafusion::sql::sqlparser::ast::Ident;
 use sql_planner::{Type, Value};
 use std::sync::Arc;
 
@@ -22,6 +23,11 @@ pub(crate) const PSEUDOCOLUMNS: [&str; 3] = ["rowtime", "rowpartition", "rowoffs
 
 /// Separates the name of a column from the number that makes it unique. It starts with a zero-width space.
 pub(crate) const DUPLICATE_SEPARATOR: &str = "\u{200b}:";
+
+/// Returns an identifier that DataFusion takes verbatim.
+pub(crate) fn quoted(name: &str) -> Ident {
+    Ident::with_quote('"', name)
+}
 
 /// Returns the name that a column had before it was made unique with [`DUPLICATE_SEPARATOR`].
 pub(crate) fn original_name(name: &str) -> &str {

@@ -9,9 +9,9 @@ mod scope;
 mod template;
 mod windows;
 
-use crate::columns::{PSEUDOCOLUMNS, batch_name, original_name};
+use crate::columns::{PSEUDOCOLUMNS, batch_name, original_name, quoted};
 use crate::error::{BatchError, Result};
-use crate::syntax::{self, MAX_RELATIONS, flow, item_name, quoted, simple_name};
+use crate::syntax::{self, MAX_RELATIONS, flow, item_name, simple_name};
 use datafusion::catalog::TableProvider;
 use datafusion::sql::sqlparser::ast::{
     Expr, FunctionArg, FunctionArgExpr, Ident, ObjectName, OrderBy, OrderByKind, Query, Select, SelectItem, SetExpr,

@@ -9,7 +9,7 @@ mod tokens;
 pub(crate) use check::{MAX_RELATIONS, check_call_modifiers};
 pub(crate) use tokens::MARKER_QUOTE;
 
-use crate::columns::{DUPLICATE_SEPARATOR, batch_name, original_name};
+use crate::columns::{DUPLICATE_SEPARATOR, batch_name, original_name, quoted};
 use crate::error::{BatchError, Result};
 use datafusion::sql::sqlparser::ast::{
     AccessExpr, DescribeAlias, Expr, Function, Ident, ObjectName, Query, Select, SelectItem, SetExpr, Statement,
@@ -97,11 +97,6 @@ pub(crate) fn stored_spelling(name: &Ident) -> String {
 /// Returns the spelling that PostgreSQL gives to a normalized identifier.
 pub(crate) fn postgres_spelling(name: &Ident) -> String {
     if name.quote_style == Some(FOLDED_QUOTE) { name.value.to_uppercase() } else { name.value.clone() }
-}
-
-/// Returns an identifier that DataFusion takes verbatim.
-pub(crate) fn quoted(name: &str) -> Ident {
-    Ident::with_quote('"', name)
 }
 
 /// Returns the only part of a name, or `None` if the name is qualified.

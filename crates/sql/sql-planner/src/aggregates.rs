@@ -369,15 +369,7 @@ impl AggregateCall {
             (AggregateKind::Collect { is_set }, Value::Array(items)) => {
                 let known = items.iter().rposition(|item| *item == value);
                 match (sign, known) {
-                    (-1, Some(at)) => {
-                        *state = items
-                            .iter()
-                            .enumerate()
-                            .filter(|(n, _)| *n != at)
-                            .map(|(_, item)| item.clone())
-                            .collect::<Vec<_>>()
-                            .into()
-                    }
+                    (-1, Some(at)) => *state = [&items[..at], &items[at + 1..]].concat().into(),
                     (1, known) if items.len() < self.limit.unwrap_or(ITEMS_MAX) && !(is_set && known.is_some()) => {
                         *state = [&items[..], &[value]].concat().into();
                     }

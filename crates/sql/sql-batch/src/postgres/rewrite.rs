@@ -5,8 +5,7 @@ use super::arrays::{ALL, ANY};
 use super::error::unsupported;
 use super::expressions::RESOLVE;
 use super::plans::SET_OPERATION;
-use crate::columns::DUPLICATE_SEPARATOR;
-use crate::syntax::quoted;
+use crate::columns::{DUPLICATE_SEPARATOR, quoted};
 use datafusion::common::{DataFusionError, Result};
 use datafusion::sql::sqlparser::ast::{
     AccessExpr, ArrayElemTypeDef, BinaryOperator, CastKind, CeilFloorKind, CharacterLength, DataType, DateTimeField,

@@ -4,6 +4,7 @@
 use super::scope::Scope;
 use super::template::{expression, placeholders};
 use super::{DATABASE, SCHEMA, VERSION};
+use crate::columns::quoted;
 use crate::error::{BatchError, Result};
 use crate::functions::TIME_COLUMNS;
 use crate::syntax::{self, column_name, flow, function_name};
@@ -86,7 +87,7 @@ impl Rewriter<'_> {
         match name {
             // USER is not reserved in continuous queries, and is a common name for a column.
             "user" if self.scope.has_column(name) => {
-                Some(self.scope.merged_column(name).cloned().unwrap_or_else(|| Expr::Identifier(syntax::quoted(name))))
+                Some(self.scope.merged_column(name).cloned().unwrap_or_else(|| Expr::Identifier(quoted(name))))
             }
             "user" | "current_user" | "session_user" => Some(text_literal(self.user)),
             "current_catalog" => Some(text_literal(DATABASE)),

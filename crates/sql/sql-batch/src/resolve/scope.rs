@@ -1,9 +1,9 @@
 //! The relations and columns that a `FROM` clause provides.
 
 use super::template;
-use crate::columns::PSEUDOCOLUMNS;
+use crate::columns::{PSEUDOCOLUMNS, quoted};
 use crate::error::{BatchError, Result};
-use crate::syntax::{MARKER_QUOTE, quoted, simple_name};
+use crate::syntax::{MARKER_QUOTE, simple_name};
 use datafusion::arrow::datatypes::{DataType, Fields, SchemaRef};
 use datafusion::sql::sqlparser::ast::{
     AccessExpr, BinaryOperator, ExcludeSelectItem, Expr, JoinConstraint, JoinOperator, ObjectName, SelectItem,

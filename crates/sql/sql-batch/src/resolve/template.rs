@@ -2,8 +2,8 @@
 //!
 //! The expressions are inserted as trees. User input never becomes part of the text.
 
+use crate::columns::quoted;
 use crate::error::{BatchError, Result};
-use crate::syntax::quoted;
 use datafusion::sql::sqlparser::ast::{
     Expr, SetExpr, TableAlias, TableFactor, Value, VisitMut, visit_expressions, visit_expressions_mut,
 };
