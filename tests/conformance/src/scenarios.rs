@@ -202,6 +202,7 @@ pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
         service_supervision::services_restart_and_exit_with_node,
     ),
     ("services_over_their_memory_limit_are_restarted", service_supervision::memory_limit),
+    ("sql_statements_over_their_memory_limit_fail_without_a_restart", service_supervision::statement_memory_limit),
     ("sql_postgres_port_runs_every_kind_of_statement", sql_service::postgres_port_runs_statements),
     ("sql_scans_read_only_committed_and_retained_records", sql_scans::bounded_queries_read_committed_records),
     ("sql_over_http_applies_settings_and_exports", sql_service::http_applies_settings_and_exports),

@@ -140,33 +140,44 @@ pub(super) fn services_restart_and_exit_with_node(context: &ScenarioContext<'_>)
     ensure(status.success() && !children.into_iter().any(is_running), || format!("the node exited with {status}"))
 }
 
-pub(super) fn memory_limit(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let node = Node::start(context, "thalweg.sql.memory.max.bytes=67108864")?;
-    let producer = node.start_producer(context)?;
+/// Creates the topic `wide`, whose 2,000 records each have a column `k` of 50 kB. Returns an expression that computes
+/// 50 MB for each record.
+fn create_wide_topic(context: &ScenarioContext<'_>, node: &Node) -> Result<String, TestError> {
     let padding = "x".repeat(50_000);
     let rows: String = (0..2_000).map(|index| format!("{{\"k\": \"{index}{padding}\"}}\n")).collect();
     std::fs::write(context.path("rows"), rows).context("rows")?;
     run(&mut node.build_command("topic create wide"), CLIENT_DEADLINE)?;
     run(node.build_command("produce wide").arg(context.path("rows")), CLIENT_DEADLINE)?;
     node.await_service_up("sql", 0)?;
-    let send = |statement: &str| {
-        let (body, url) = (format!(r#"{{"ksql": "{statement};"}}"#), format!("http://{}/query", node.sql));
-        let mut curl = Command::new("curl");
-        run_unchecked(curl.args(["-sS", "-d", &body, &url, "-o"]).arg(context.path("response")), CLIENT_DEADLINE)
-    };
-    // A query whose state is too large fails without a restart.
-    send("SELECT k, COUNT(*) AS n FROM wide GROUP BY k EMIT CHANGES LIMIT 2000")?;
-    let response = std::fs::read_to_string(context.path("response")).context("response")?;
-    ensure(response.contains("exceeds statement_memory_limit"), || "the push query exceeded no limit".to_owned())?;
-    node.await_service_up("sql", 0)?;
-    // So does a bounded query that computes 50 MB for each row.
-    let large_value = format!("concat({})", ["k"; 1000].join(", "));
-    send(&format!("SELECT max(length({large_value})) FROM wide"))?;
-    let response = std::fs::read_to_string(context.path("response")).context("response")?;
-    ensure(response.contains("exceeded its memory limit"), || format!("the bounded query returned {response}"))?;
-    node.await_service_up("sql", 0)?;
+    Ok(format!("concat({})", ["k"; 1000].join(", ")))
+}
+
+/// Runs a query, and returns the last line of the response, which is incomplete if the SQL process has exited.
+fn last_response_line(node: &Node, query: &str) -> Result<String, TestError> {
+    let (body, url) = (format!(r#"{{"ksql": "{query};"}}"#), format!("http://{}/query", node.sql));
+    let response = run_unchecked(Command::new("curl").args(["-sS", "-d", &body, &url]), CLIENT_DEADLINE)?.stdout_text();
+    Ok(response.lines().last().unwrap_or_default().to_owned())
+}
+
+pub(super) fn statement_memory_limit(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let node = Node::start(context, "thalweg.sql.statement.memory.max.bytes=16777216")?;
+    let large_value = create_wide_topic(context, &node)?;
+    for (query, expected) in [
+        ("SELECT k, COUNT(*) AS n FROM wide GROUP BY k EMIT CHANGES LIMIT 2000", "exceeds statement_memory_limit"),
+        (&format!("SELECT max(length({large_value})) FROM wide"), "exceeded its memory limit"),
+    ] {
+        let response = last_response_line(&node, query)?;
+        ensure(response.contains(expected), || format!("{query:.60} ended with {response:.300}"))?;
+    }
+    node.await_service_up("sql", 0).map(drop)
+}
+
+pub(super) fn memory_limit(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let node = Node::start(context, "thalweg.sql.memory.max.bytes=67108864")?;
+    let producer = node.start_producer(context)?;
+    let large_value = create_wide_topic(context, &node)?;
     // A continuous query may use 64 MiB to evaluate an expression, which is more than this process has left.
-    send(&format!("SELECT LEN({large_value}) AS n FROM wide EMIT CHANGES LIMIT 2000"))?;
+    last_response_line(&node, &format!("SELECT LEN({large_value}) AS n FROM wide EMIT CHANGES LIMIT 2000"))?;
     let (_, report) = node.await_service_up("sql", 1)?;
     ensure(report.ends_with("last exit: memory limit exceeded"), || report.clone())?;
     node.await_service_up("services", 0)?;
