@@ -5,7 +5,7 @@
 //! was redriven (sent back to its source topic) and failed again has several sets of these headers, and the last set is
 //! the newest.
 
-use crate::filter::Headers;
+use record_filter::filter::Headers;
 
 /// A framework's dead-letter header names, relative to its prefix.
 struct DeadLetterHeaderNames {
@@ -93,7 +93,7 @@ pub(crate) fn parse_origin(headers: &Headers) -> Option<DeadLetterOrigin> {
     let value = |name: &str| {
         let name = format!("{}{name}", last.prefix);
         let found = headers.iter().rev().find(|(known, _)| *known == name);
-        found.and_then(|(_, value)| value.as_deref()).map(crate::filter::to_plain_text)
+        found.and_then(|(_, value)| value.as_deref()).map(record_filter::filter::to_plain_text)
     };
     let number = |name: &str| value(name).and_then(|text| text.parse::<i64>().ok()).filter(|number| *number >= 0);
     Some(DeadLetterOrigin {
@@ -119,7 +119,7 @@ fn framework_for(header: &str) -> Option<&'static DeadLetterHeaderNames> {
 #[cfg(test)]
 mod tests {
     use super::{original_headers, parse_origin};
-    use crate::filter::Headers;
+    use record_filter::filter::Headers;
 
     fn headers(all: &[(&str, &[u8])]) -> Headers {
         all.iter().map(|(name, value)| ((*name).to_owned(), Some(value.to_vec()))).collect()

@@ -4,7 +4,7 @@
 //! discover masked values by searching for guesses. If a rule names a field but the key or value is not JSON, the whole
 //! key or value is masked.
 
-use crate::json::{self, PathStep};
+use record_filter::json::{self, PathStep};
 use std::borrow::Cow;
 use types::ConfigError;
 

@@ -5,7 +5,6 @@
 //! from the broker instead of taking it from the browser.
 
 use crate::dead_letters::{self, DeadLetterOrigin};
-use crate::filter::Headers;
 use crate::records::{OwnedRecord, PartitionAndOffset, read_records};
 use crate::response::{self, HandlerResult, HttpError, ok_json_response};
 use crate::{ConsoleService, UserContext, editable_json};
@@ -13,6 +12,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use client::ProducerRecord;
 use record::Header;
+use record_filter::filter::Headers;
 use schema_formats::wire_format;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};

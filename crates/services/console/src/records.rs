@@ -1,11 +1,11 @@
 //! Reads individual records in full, by partition and offset.
 
-use crate::filter::Headers;
 use crate::render::{DecodedField, RecordRenderer, header, payload_label};
 use crate::response::{self, HandlerResult, HttpError, ok_json_response};
 use crate::{ConsoleService, REQUEST_TIMEOUT, UserContext, dead_letters, editable_json};
 use client::{Consumer, ConsumerOptions, Start};
 use record::RecordView;
+use record_filter::filter::Headers;
 use schema_formats::wire_format;
 use serde_json::{Value, json};
 use std::borrow::Cow;

@@ -1,12 +1,13 @@
 //! Formats keys, values and headers for display. Numbers in the data are copied as text and never parsed, so they keep
 //! every digit.
 
-use crate::filter::{DecodedRecord, Headers, decode_integer};
 use crate::masking::TopicMasks;
-use crate::{dead_letters, json, response};
+use crate::{dead_letters, response};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use record::RecordView;
+use record_filter::filter::{DecodedRecord, Headers, decode_integer};
+use record_filter::json;
 use schema_formats::avro::JsonForm;
 use schema_formats::data::SchemaRecordDecoder;
 use schema_formats::{Schema, SchemaType, wire_format};

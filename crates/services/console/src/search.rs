@@ -7,7 +7,6 @@
 mod criteria;
 mod download;
 
-use crate::filter::SubstringPrefilter;
 use crate::query::Query;
 use crate::render::RecordRenderer;
 use crate::response::{HandlerResult, HttpError, NDJSON_CONTENT_TYPE};
@@ -18,6 +17,7 @@ use criteria::SearchCriteria;
 pub(crate) use download::download;
 use http_server::{Body, BodySender, Response};
 use record::{Batches, Codec};
+use record_filter::filter::SubstringPrefilter;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{ControlFlow, Range};

@@ -6,6 +6,7 @@
 //! validation logic is in the `schema-formats` crate.
 
 mod follower;
+mod http_client;
 mod response_cache;
 mod topic;
 mod users;
@@ -13,6 +14,7 @@ mod users;
 use crate::topic::writer;
 use client::{Client, ClientOptions};
 pub use follower::SchemaCache;
+pub use http_client::RegistryClient;
 use http_server::{Listener, Request, Response};
 use network::ClientSecurity;
 use response_cache::ResponseCache;
@@ -24,7 +26,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use topic::SchemasTopic;
-pub use topic::load_schemas;
+pub use topic::{SCHEMAS_TOPIC, load_schemas};
 pub use users::{
     AnonymousPolicy, AuditCallback, AuthConfig, AuthenticatedUsers, AuthzDecision, LoginConfig, User,
     authenticate_request,

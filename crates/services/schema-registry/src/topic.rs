@@ -16,7 +16,7 @@ use types::Timestamp;
 
 /// The name of the schemas topic. It is the same as in Confluent Schema Registry, so that either registry can take over
 /// the other's data.
-pub(crate) const SCHEMAS_TOPIC: &str = "_schemas";
+pub const SCHEMAS_TOPIC: &str = "_schemas";
 /// Maximum number of changes waiting to be written.
 const MAX_QUEUED_CHANGES: usize = 1024;
 

@@ -1,12 +1,12 @@
 //! Search criteria, parsed from the query string.
 
-use crate::filter::{RecordFilter, SubstringPrefilter};
 use crate::query::Query;
 use crate::render::RecordRenderer;
 use crate::response::HttpError;
 use crate::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
 use client::{Client, Isolation};
 use record::RecordView;
+use record_filter::filter::{RecordFilter, SubstringPrefilter};
 use std::ops::Range;
 
 /// Default number of records per page.

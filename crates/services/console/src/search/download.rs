@@ -164,7 +164,7 @@ fn format_csv_cell(value: &Value) -> String {
         other => other.to_string(),
     };
     let is_formula =
-        text.starts_with(['=', '+', '-', '@', '\t', '\r']) && crate::decimal::Decimal::parse(&text).is_none();
+        text.starts_with(['=', '+', '-', '@', '\t', '\r']) && record_filter::decimal::Decimal::parse(&text).is_none();
     let safe = if is_formula { format!("'{text}") } else { text };
     // Quote an empty string to distinguish it from null.
     match safe.is_empty() || safe.contains(['"', ',', '\n', '\r']) {

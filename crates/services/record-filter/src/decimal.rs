@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 
 /// A decimal number in its textual form.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Decimal<'a> {
+pub struct Decimal<'a> {
     is_negative: bool,
     integer_part: &'a [u8],
     fraction: &'a [u8],
@@ -14,7 +14,7 @@ pub(crate) struct Decimal<'a> {
 
 impl<'a> Decimal<'a> {
     /// Parses a decimal number with an optional fraction and exponent.
-    pub(crate) fn parse(text: &'a str) -> Option<Decimal<'a>> {
+    pub fn parse(text: &'a str) -> Option<Decimal<'a>> {
         let text = text.trim();
         let (is_negative, rest) = text.strip_prefix('-').map_or((false, text), |rest| (true, rest));
         let (digits, exponent) = match rest.split_once(['e', 'E']) {
@@ -37,7 +37,8 @@ impl<'a> Decimal<'a> {
         Some((at(self.integer_part.len()) - 1 - at(zeros) + self.exponent, digits().skip(zeros)))
     }
 
-    pub(crate) fn compare(&self, other: &Decimal<'_>) -> Ordering {
+    /// Compares the values of two numbers.
+    pub fn compare(&self, other: &Decimal<'_>) -> Ordering {
         let sign = |number: &Decimal<'_>, is_zero: bool| match (is_zero, number.is_negative) {
             (true, _) => 0,
             (false, true) => -1,

@@ -13,10 +13,11 @@ const SYNTAX_HINT: &str = "example: value.price > 10 and key contains 'abc'";
 
 /// A syntax error and its position.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct SyntaxError {
+pub struct SyntaxError {
     /// The zero-based character position.
-    pub(crate) position: usize,
-    pub(crate) message: String,
+    pub position: usize,
+    /// What is wrong at that position.
+    pub message: String,
 }
 
 impl fmt::Display for SyntaxError {

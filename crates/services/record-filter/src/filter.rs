@@ -13,28 +13,32 @@ use regex::bytes::Regex;
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-pub(crate) use parse::SyntaxError;
+pub use parse::SyntaxError;
 
 /// Record headers in order. Names may repeat.
-pub(crate) type Headers = Vec<(String, Option<Vec<u8>>)>;
+pub type Headers = Vec<(String, Option<Vec<u8>>)>;
 
 /// A record whose key and value have been decoded, and whose sensitive fields have been masked.
-pub(crate) struct DecodedRecord<'a> {
-    pub(crate) partition: i32,
-    pub(crate) offset: i64,
+pub struct DecodedRecord<'a> {
+    /// The partition.
+    pub partition: i32,
+    /// The offset.
+    pub offset: i64,
     /// The timestamp, in ms since the Unix epoch.
-    pub(crate) timestamp: i64,
+    pub timestamp: i64,
     /// Total size of the key, value and headers, in bytes.
-    pub(crate) size: usize,
-    pub(crate) key: Option<Cow<'a, [u8]>>,
-    pub(crate) value: Option<Cow<'a, [u8]>>,
+    pub size: usize,
+    /// The key, as JSON text if it has a schema.
+    pub key: Option<Cow<'a, [u8]>>,
+    /// The value, as JSON text if it has a schema. `None` for a tombstone.
+    pub value: Option<Cow<'a, [u8]>>,
     /// Builds the headers lazily, only if an expression needs them.
-    pub(crate) headers: &'a dyn Fn() -> Headers,
+    pub headers: &'a dyn Fn() -> Headers,
 }
 
 /// A parsed filter expression.
 #[derive(Debug)]
-pub(crate) struct RecordFilter(Expression);
+pub struct RecordFilter(Expression);
 
 #[derive(Debug)]
 enum Expression {
@@ -86,17 +90,20 @@ enum CompareOp {
 
 impl RecordFilter {
     /// Parses an expression.
-    pub(crate) fn parse(text: &str) -> Result<RecordFilter, SyntaxError> {
+    ///
+    /// # Errors
+    /// Returns the first syntax error and its position.
+    pub fn parse(text: &str) -> Result<RecordFilter, SyntaxError> {
         parse::parse(text).map(RecordFilter)
     }
 
     /// Returns a filter that matches records containing `text` anywhere.
-    pub(crate) fn containing(text: &str) -> RecordFilter {
+    pub fn containing(text: &str) -> RecordFilter {
         RecordFilter(Expression::Test(Operand::KeyValueOrHeaders, Predicate::contains(text)))
     }
 
     /// Returns a filter that matches records with exactly this key.
-    pub(crate) fn with_key(key: &str) -> RecordFilter {
+    pub fn with_key(key: &str) -> RecordFilter {
         RecordFilter(Expression::Test(
             Operand::Key(Vec::new()),
             Predicate::Compare(CompareOp::Equal, Literal::new(key)),
@@ -104,16 +111,17 @@ impl RecordFilter {
     }
 
     /// Returns a filter that matches records that all of `filters` match.
-    pub(crate) fn all_of(filters: Vec<RecordFilter>) -> RecordFilter {
+    pub fn all_of(filters: Vec<RecordFilter>) -> RecordFilter {
         RecordFilter(Expression::All(filters.into_iter().map(|filter| filter.0).collect()))
     }
 
-    pub(crate) fn matches(&self, record: &DecodedRecord<'_>) -> bool {
+    /// Returns whether the record satisfies the expression.
+    pub fn matches(&self, record: &DecodedRecord<'_>) -> bool {
         self.0.evaluate(record)
     }
 
     /// Returns a substring that every matching record must contain, if there is one.
-    pub(crate) fn prefilter(&self) -> Option<SubstringPrefilter> {
+    pub fn prefilter(&self) -> Option<SubstringPrefilter> {
         self.0.prefilter()
     }
 }
@@ -121,7 +129,7 @@ impl RecordFilter {
 /// A substring that a record's raw bytes must contain for the record to match the filter. Searching for the substring
 /// is several times faster than decoding records, so it lets a search skip most of a topic quickly.
 #[derive(Debug)]
-pub(crate) struct SubstringPrefilter {
+pub struct SubstringPrefilter {
     finder: Finder<'static>,
     /// Whether a matching record might contain the substring only in JSON-escaped form. If so, bytes that contain a
     /// backslash cannot be ruled out.
@@ -130,7 +138,7 @@ pub(crate) struct SubstringPrefilter {
 
 impl SubstringPrefilter {
     /// Returns whether no record in `bytes` can match.
-    pub(crate) fn rules_out(&self, bytes: &[u8]) -> bool {
+    pub fn rules_out(&self, bytes: &[u8]) -> bool {
         !(self.may_be_escaped && memchr(b'\\', bytes).is_some()) && self.finder.find(bytes).is_none()
     }
 }
@@ -207,7 +215,7 @@ fn matches_at_path(bytes: Option<&[u8]>, path: &[PathStep], test: &Predicate) ->
 
 /// Converts a whole key, value or header to text. JSON strings lose their quotes, and integers from Kafka's serializers
 /// become decimal digits.
-pub(crate) fn to_plain_text(bytes: &[u8]) -> Cow<'_, str> {
+pub fn to_plain_text(bytes: &[u8]) -> Cow<'_, str> {
     match (decode_integer(bytes), bytes) {
         (Some(number), _) => Cow::Owned(number.to_string()),
         (None, [b'"', .., b'"']) => json::unquote(bytes),
@@ -216,7 +224,7 @@ pub(crate) fn to_plain_text(bytes: &[u8]) -> Cow<'_, str> {
 }
 
 /// Decodes 4 or 8 bytes as a big-endian integer, unless they are printable text.
-pub(crate) fn decode_integer(bytes: &[u8]) -> Option<i64> {
+pub fn decode_integer(bytes: &[u8]) -> Option<i64> {
     let number = match bytes.len() {
         4 => i32::from_be_bytes(bytes.try_into().ok()?).into(),
         8 => i64::from_be_bytes(bytes.try_into().ok()?),

@@ -4,38 +4,75 @@
 //! The text need not be validated first, because the scan stops at the first syntax error.
 
 use memchr::memchr2;
+use serde::de::IgnoredAny;
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 /// Maximum nesting depth. Deeper arrays and objects are not searched.
 const MAX_DEPTH: usize = 128;
 
 /// One step of a JSON path.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum PathStep {
+pub enum PathStep {
+    /// The field of an object with this name.
     Field(String),
+    /// The element of an array at this zero-based index.
     Index(usize),
 }
 
 /// Calls `visit` with the text of each value at `path`. When the path passes through an array without specifying an
 /// index, every element of the array is searched.
-pub(crate) fn visit_at_path<'a>(json: &'a [u8], path: &[PathStep], visit: &mut impl FnMut(&'a [u8])) {
+pub fn visit_at_path<'a>(json: &'a [u8], path: &[PathStep], visit: &mut impl FnMut(&'a [u8])) {
     walk(json, path, visit, MAX_DEPTH);
 }
 
 /// Returns the first value at `path`.
-pub(crate) fn find_first<'a>(json: &'a [u8], path: &[PathStep]) -> Option<&'a [u8]> {
+pub fn find_first<'a>(json: &'a [u8], path: &[PathStep]) -> Option<&'a [u8]> {
     let mut found = None;
     visit_at_path(json, path, &mut |value| found = found.or(Some(value)));
     found
 }
 
 /// Returns the first value of a top-level field.
-pub(crate) fn find_field<'a>(json: &'a [u8], name: &str) -> Option<&'a [u8]> {
+pub fn find_field<'a>(json: &'a [u8], name: &str) -> Option<&'a [u8]> {
     find_first(json, &[PathStep::Field(name.to_owned())])
 }
 
+/// Returns whether `bytes` are exactly one JSON value, with optional whitespace around it.
+pub fn is_valid(bytes: &[u8]) -> bool {
+    std::str::from_utf8(bytes).is_ok_and(|text| serde_json::from_str::<IgnoredAny>(text).is_ok())
+}
+
+/// Returns the text of each field of a JSON object, by name.
+///
+/// # Errors
+/// Returns the reason if `json` is not valid JSON, is not an object, or repeats a name.
+pub fn object_fields(json: &[u8]) -> Result<BTreeMap<String, &[u8]>, String> {
+    let text = std::str::from_utf8(json).map_err(|error| format!("invalid JSON: {error}"))?;
+    serde_json::from_str::<IgnoredAny>(text).map_err(|error| format!("invalid JSON: {error}"))?;
+    let (mut fields, mut repeated) = (BTreeMap::new(), None);
+    let visited = Cursor { text: json, position: 0 }.visit_fields(&mut |key, value| {
+        let name = unquote(&[b"\"", key, b"\""].concat()).into_owned();
+        if fields.insert(name.clone(), value).is_some() {
+            repeated = Some(name);
+        }
+    });
+    visited.ok_or("not a JSON object")?;
+    repeated.map_or(Ok(fields), |name| Err(format!("the field `{}` is repeated", name.escape_debug())))
+}
+
+/// Removes the line breaks and indentation of valid JSON text. Everything else, including numbers, stays unchanged.
+pub fn to_single_line(json: &[u8]) -> Cow<'_, [u8]> {
+    let json = json.trim_ascii();
+    if memchr2(b'\n', b'\r', json).is_none() {
+        return Cow::Borrowed(json);
+    }
+    // A JSON string cannot contain a raw line break, so whitespace next to one is never inside a string.
+    json.split(|byte| matches!(byte, b'\n' | b'\r')).flat_map(<[u8]>::trim_ascii).copied().collect()
+}
+
 /// Unquotes and unescapes a JSON string. Returns any other value unchanged.
-pub(crate) fn unquote(value: &[u8]) -> Cow<'_, str> {
+pub fn unquote(value: &[u8]) -> Cow<'_, str> {
     match value {
         [b'"', inner @ .., b'"'] if !inner.contains(&b'\\') => String::from_utf8_lossy(inner),
         [b'"', ..] => {

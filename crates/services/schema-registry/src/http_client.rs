@@ -1,0 +1,197 @@
+//! HTTP client for any schema registry that implements Confluent's REST API.
+//!
+//! Each request opens a new connection, since there is only about one request per schema.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
+use hyper::{Method, Request, StatusCode, Uri};
+use network::{TlsClient, TlsSettings};
+use schema_formats::registry::{Guid, VersionSelector};
+use schema_formats::rest::percent_encode;
+use schema_formats::{ReferencedSchema, Schema, SchemaType};
+use serde::Deserialize;
+use serde_json::json;
+use std::sync::Arc;
+
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
+/// Maximum number of direct and transitive references of a schema. The limit also prevents endless fetching when
+/// references form a cycle.
+const MAX_REFERENCES: usize = 100;
+
+/// A client of a schema registry. Its errors are messages that name the registry, the request and the cause.
+pub struct RegistryClient {
+    url: Uri,
+    tls: Option<Arc<TlsClient>>,
+    authorization: Option<String>,
+}
+
+/// A registry response that describes a schema. Each endpoint fills in only some of the fields.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct SchemaResponse {
+    id: Option<i32>,
+    schema: Option<String>,
+    schema_type: Option<String>,
+    #[serde(default)]
+    references: Vec<SchemaReference>,
+}
+
+#[derive(Deserialize)]
+struct SchemaReference {
+    name: String,
+    subject: String,
+    version: i32,
+}
+
+impl RegistryClient {
+    /// Creates a client for the registry at `url`, without connecting to it. `config` looks up client properties, of
+    /// which `basic.auth.user.info` and `schema.registry.ssl.*` are used.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the URL or a property is invalid.
+    pub fn new(url: &str, config: &dyn Fn(&str) -> Option<String>) -> Result<RegistryClient, String> {
+        if url.contains('@') {
+            return Err(
+                "the schema registry URL must not contain credentials; set basic.auth.user.info instead".to_owned()
+            );
+        }
+        let is_http = |url: &Uri| matches!(url.scheme_str(), Some("http" | "https")) && url.host().is_some();
+        let invalid_url =
+            || format!("invalid schema registry URL {url}; expected a single http://HOST:PORT or https://HOST");
+        let url: Uri = url.parse().ok().filter(is_http).ok_or_else(invalid_url)?;
+        let tls =
+            || TlsSettings::from_configs(&|name| config(&format!("schema.registry.{name}"))).and_then(TlsClient::new);
+        let tls = (url.scheme_str() == Some("https")).then(tls).transpose()?.map(Arc::new);
+        let login = config("schema.registry.basic.auth.user.info").or_else(|| config("basic.auth.user.info"));
+        let authorization = login.map(|login| format!("Basic {}", STANDARD.encode(login)));
+        Ok(RegistryClient { url, tls, authorization })
+    }
+
+    /// Registers a schema under `subject` unless it is there already, and returns its ID.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the request fails or the registry rejects the schema.
+    pub async fn register(&self, subject: &str, kind: SchemaType, text: &str) -> Result<i32, String> {
+        let path = format!("/subjects/{}/versions", percent_encode(subject));
+        let response = self.send_request(&path, Some((kind, text))).await?;
+        response.and_then(|response| response.id).ok_or_else(|| self.error_message(&path, "endpoint not found"))
+    }
+
+    /// Returns the ID of a schema, or `None` if it is not registered under `subject`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the request fails.
+    pub async fn lookup_id(&self, subject: &str, kind: SchemaType, text: &str) -> Result<Option<i32>, String> {
+        let path = format!("/subjects/{}", percent_encode(subject));
+        Ok(self.send_request(&path, Some((kind, text))).await?.and_then(|found| found.id))
+    }
+
+    /// Returns the schema ID of a subject's version, or `None` if the subject or the version does not exist.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the request fails.
+    pub async fn version_id(&self, subject: &str, version: VersionSelector) -> Result<Option<i32>, String> {
+        let version = match version {
+            VersionSelector::Latest => "latest".to_owned(),
+            VersionSelector::Number(number) => number.to_string(),
+        };
+        let path = format!("/subjects/{}/versions/{version}", percent_encode(subject));
+        Ok(self.send_request(&path, None).await?.and_then(|found| found.id))
+    }
+
+    /// Returns the schema with this ID, or `None` if there is none.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a request fails, or the schema or one of its references is invalid.
+    pub async fn schema_by_id(&self, id: i32) -> Result<Option<Schema>, String> {
+        self.fetch_schema(&format!("/schemas/ids/{id}")).await
+    }
+
+    /// Returns the schema with this GUID, or `None` if there is none.
+    ///
+    /// # Errors
+    ///
+    /// See [`RegistryClient::schema_by_id`].
+    pub async fn schema_by_guid(&self, guid: Guid) -> Result<Option<Schema>, String> {
+        self.fetch_schema(&format!("/schemas/guids/{guid}")).await
+    }
+
+    async fn fetch_schema(&self, path: &str) -> Result<Option<Schema>, String> {
+        let Some(version) = self.send_request(path, None).await? else { return Ok(None) };
+        let (mut imports, mut left) = (Vec::new(), MAX_REFERENCES);
+        self.fetch_references(&version.references, &mut imports, &mut left).await?;
+        let kind = SchemaType::from_name(version.schema_type.as_deref().unwrap_or("AVRO"));
+        let (kind, text) =
+            kind.zip(version.schema).ok_or_else(|| self.error_message(path, "the response contains no schema"))?;
+        Schema::parse(kind, &text, &imports).map(Some).map_err(|invalid| self.error_message(path, invalid))
+    }
+
+    /// Fetches the referenced schemas and appends each to `imports` after its own dependencies.
+    async fn fetch_references(
+        &self,
+        references: &[SchemaReference],
+        imports: &mut Vec<ReferencedSchema>,
+        left: &mut usize,
+    ) -> Result<(), String> {
+        for SchemaReference { name, subject, version } in references {
+            if imports.iter().any(|known| known.name == *name) {
+                continue;
+            }
+            let path = format!("/subjects/{}/versions/{version}?deleted=true", percent_encode(subject));
+            let too_many = || self.error_message(&path, format!("a schema has more than {MAX_REFERENCES} references"));
+            *left = left.checked_sub(1).ok_or_else(too_many)?;
+            let Some(SchemaResponse { schema: Some(text), references, .. }) = self.send_request(&path, None).await?
+            else {
+                return Err(self.error_message(&path, "a schema references this subject version, which does not exist"));
+            };
+            Box::pin(self.fetch_references(&references, imports, left)).await?;
+            imports.push(ReferencedSchema { name: name.clone(), text });
+        }
+        Ok(())
+    }
+
+    /// Sends a GET to `path`, or a POST if a schema is given. Returns `None` for status 404.
+    async fn send_request(
+        &self,
+        path: &str,
+        posted: Option<(SchemaType, &str)>,
+    ) -> Result<Option<SchemaResponse>, String> {
+        let request = self.build_request(path, posted).map_err(|error| self.error_message(path, error))?;
+        let response = network::fetch(self.tls.clone(), request, MAX_RESPONSE_BYTES).await;
+        let response =
+            response.map_err(|error| self.error_message(path, format!("{error}; check the registry URL")))?;
+        match (response.status(), response.body()) {
+            (StatusCode::OK, body) => {
+                serde_json::from_slice(body).map(Some).map_err(|reason| self.error_message(path, reason))
+            }
+            (StatusCode::NOT_FOUND, _) => Ok(None),
+            (StatusCode::UNAUTHORIZED, _) => Err(self.error_message(path, "set basic.auth.user.info to USER:PASSWORD")),
+            (status, body) => {
+                let body_excerpt: String = String::from_utf8_lossy(body).chars().take(1000).collect();
+                Err(self.error_message(path, format!("{status}: {body_excerpt}")))
+            }
+        }
+    }
+
+    fn build_request(&self, path: &str, posted: Option<(SchemaType, &str)>) -> hyper::http::Result<Request<String>> {
+        let mut request = Request::builder()
+            .method(if posted.is_some() { Method::POST } else { Method::GET })
+            .uri(format!("{}{path}", self.url.to_string().trim_end_matches('/')))
+            .header(CONTENT_TYPE, "application/vnd.schemaregistry.v1+json");
+        if let Some(authorization) = &self.authorization {
+            request = request.header(AUTHORIZATION, authorization);
+        }
+        let body = posted.map(|(kind, text)| json!({"schema": text, "schemaType": kind.name()}).to_string());
+        request.body(body.unwrap_or_default())
+    }
+
+    fn error_message(&self, path: &str, reason: impl std::fmt::Display) -> String {
+        format!("request to the schema registry at {} failed for {path}: {reason}", self.url)
+    }
+}
