@@ -24,6 +24,7 @@ mod synonyms;
 mod tiered_storage;
 mod topic;
 mod topic_config;
+mod topic_policy;
 mod validators;
 mod values;
 
@@ -43,6 +44,7 @@ pub use row::{ConfigDef, ConfigSupport, ConfigType, DynamicUpdateMode};
 pub use synonyms::{TOPIC_SYNONYMS, node_synonyms};
 pub use tiered_storage::{RestoreSource, TieredStorageConfig, validate_tiered_storage};
 pub use topic_config::{CompressionType, Durability, FlushPolicy, RemoteLogConfig, TopicConfig, validate_topic};
+pub use topic_policy::{TOPIC_POLICY_PREFIX, TopicPolicy};
 pub use validators::parse_client_patterns;
 pub use validators::{consumer_assignor_names, duration_ms};
 pub use values::ProcessRoles;

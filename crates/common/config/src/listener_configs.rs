@@ -114,6 +114,13 @@ pub(crate) fn check_security_config(key: &str, row: &ConfigDef, value: &str) -> 
     if value.is_empty() || Some(value) == row.default || value == "none" || is_known {
         return Ok(());
     }
+    if row.name.ends_with(".policy.class.name") {
+        return Err(format!(
+            "{key} is set to {value}, but this node cannot load Java classes: replace it with the limits in \
+             thalweg.topic.policy.*"
+        )
+        .into());
+    }
     if row.config_type == ConfigType::Class || row.name.ends_with(".class.name") {
         return Err(format!(
             "{key} is set to {value}, but this node cannot load Java classes and would run without that plugin"

@@ -6,6 +6,7 @@ use crate::listeners::{Endpoint, Listener, SecurityProtocol, parse_listeners, se
 use crate::properties::Properties;
 use crate::row::{ConfigDef, ConfigSupport};
 use crate::tiered_storage::{self, TieredStorageConfig};
+use crate::topic_policy::TopicPolicy;
 use crate::values::{ProcessRoles, RawConfigValues};
 use crate::{group_bounds, insecure_listeners, node_row, node_rows, providers};
 use std::collections::BTreeMap;
@@ -306,6 +307,7 @@ fn parse_node_config(values: &RawConfigValues<'_>, properties: &Properties) -> R
     }
     errors.extend(voter_role_conflict(roles, node_id, &quorum_voters));
     group_bounds::check_group_config_bounds(&|name| values.get_or_default(name)?.parse().ok(), &mut errors);
+    errors.extend(TopicPolicy::resolve(&|name| values.set.get(name).cloned()).err().map(String::from));
     let (has_authorizer, reads_by_rack) =
         (has_authorizer(values, &mut errors), is_rack_aware_fetch(values, &mut errors));
     if !errors.is_empty() {

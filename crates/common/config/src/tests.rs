@@ -55,6 +55,7 @@ fn unsupported_config_prevents_startup_only_if_it_affects_security() {
         "listener.name.nope.ssl.keystore.location=/x",
         "listener.name.plaintext.ssl.client.auth=always",
         "create.topic.policy.class.name=x.Y",
+        "thalweg.topic.policy.name.pattern=(",
         "remote.log.metadata.manager.class.name=x.Y",
         "sasl.oauthbearer.jwt.retriever.class=x.Y",
         "sasl.oauthbearer.assertion.private.key.file=/key.pem",
@@ -294,7 +295,7 @@ fn every_config_without_effect_causes_a_warning() {
         ("ssl.client.auht", "is not a known"),
         ("confluent.balancer.enable", "is not a known"),
         ("add.partitions.to.txn.retry.backoff.ms", "is not implemented yet"),
-        ("listener.name.plaintext.sasl.kerberos.service.name", "is not implemented yet"),
+        ("listener.name.plaintext.sasl.login.retry.backoff.ms", "is not implemented yet"),
         ("background.threads", "is not applicable and has no effect: there is no such thread pool"),
     ] {
         let warnings = warnings(&format!("{key}=7"));

@@ -133,14 +133,22 @@ pub fn parse_client_patterns(value: &str) -> Result<Vec<(&'static str, Regex)>, 
                 MATCHABLE_CLIENT_ATTRIBUTES.join(", ")
             ));
         };
-        let anchored = format!("^(?:{})$", expression.trim());
-        let built = RegexBuilder::new(&anchored).size_limit(MAX_REGEX_BYTES).dfa_size_limit(MAX_REGEX_BYTES).build();
+        let built = compile_full_match(expression.trim());
         built.map(|regex| (key, regex)).map_err(|_| format!("the pattern for {key} is not a valid regular expression"))
     };
     if list_items(value).count() > MAX_CLIENT_MATCH_PATTERNS {
         return Err(format!("a subscription can have at most {MAX_CLIENT_MATCH_PATTERNS} client match patterns").into());
     }
     Ok(list_items(value).map(pattern).collect::<Result<_, String>>()?)
+}
+
+/// Compiles a regular expression that must match a whole string, within [`MAX_REGEX_BYTES`] of memory.
+pub(crate) fn compile_full_match(expression: &str) -> Result<Regex, regex::Error> {
+    let compile =
+        |text: &str| RegexBuilder::new(text).size_limit(MAX_REGEX_BYTES).dfa_size_limit(MAX_REGEX_BYTES).build();
+    // An unbalanced expression such as `a)|(b` would be valid inside the group, and escape the anchors.
+    compile(expression)?;
+    compile(&format!("^(?:{expression})$"))
 }
 
 /// The client attributes that a client metrics subscription can match. Kafka can also match the source port, which is

@@ -2,6 +2,7 @@
 
 use crate::dead_letters::{self, DeadLetterAuthor};
 use crate::internal_topics::InternalTopic;
+use crate::topic_policy::ActiveTopicPolicy;
 use crate::{Controller, ControllerResult, VersionedRecord};
 use config::{
     ConfigDef, ConfigSupport, ConfigType, DynamicUpdateMode, RestoreSource, append_or_subtract, broker_config_def,
@@ -47,6 +48,7 @@ impl Controller {
         author: Option<&DeadLetterAuthor>,
     ) -> ControllerResult<IncrementalAlterConfigsResponse<'static>> {
         let mut records = Vec::new();
+        let policy = self.topic_policy();
         let once = unique_resources(request.resources.iter().map(|r| (r.resource_type, &*r.resource_name)));
         let responses = request.resources.iter().map(|resource| {
             let (kind, name) = (resource.resource_type, &*resource.resource_name);
@@ -56,6 +58,7 @@ impl Controller {
             } else {
                 Err(duplicate_resource_error())
             };
+            let changed = changed.and_then(|values| self.check_topic_policy(&policy, kind, name, values));
             let error = self.push_config_records(kind, name, changed, request.validate_only, &mut records);
             incremental_alter_configs_response::AlterConfigsResourceResponse {
                 error_code: error.as_ref().map_or(0, |error| error.code.code()),
@@ -78,6 +81,7 @@ impl Controller {
         author: Option<&DeadLetterAuthor>,
     ) -> ControllerResult<AlterConfigsResponse<'static>> {
         let mut records = Vec::new();
+        let policy = self.topic_policy();
         let once = unique_resources(request.resources.iter().map(|r| (r.resource_type, &*r.resource_name)));
         let responses = request.resources.iter().map(|resource| {
             let (kind, name) = (resource.resource_type, &*resource.resource_name);
@@ -92,6 +96,7 @@ impl Controller {
                 self.set_dead_letter_author(&mut values, author);
                 Ok(values)
             });
+            let changed = changed.and_then(|values| self.check_topic_policy(&policy, kind, name, values));
             let error = self.push_config_records(kind, name, changed, request.validate_only, &mut records);
             alter_configs_response::AlterConfigsResourceResponse {
                 error_code: error.as_ref().map_or(0, |error| error.code.code()),
@@ -103,6 +108,20 @@ impl Controller {
         });
         let responses = responses.collect();
         ControllerResult { records, response: AlterConfigsResponse { responses, ..AlterConfigsResponse::default() } }
+    }
+
+    /// Returns the new `values` of a resource, unless it is a topic and they violate the topic policy.
+    fn check_topic_policy(
+        &self,
+        policy: &ActiveTopicPolicy,
+        kind: i8,
+        name: &str,
+        values: ConfigValues,
+    ) -> Result<ConfigValues, ApiError> {
+        if kind == resource_type::TOPIC_RESOURCE_TYPE {
+            self.check_topic_config_change(policy, name, &self.current_configs(kind, name), &values)?;
+        }
+        Ok(values)
     }
 
     fn current_configs(&self, kind: i8, name: &str) -> ConfigValues {
@@ -229,14 +248,7 @@ impl Controller {
 
     /// Validates a topic's new tiered storage configs, including whether the change from `before` is allowed.
     pub(crate) fn check_tiered_storage(&self, before: &ConfigValues, topic: &ConfigValues) -> Result<(), ConfigError> {
-        let of_all = |name: &str| {
-            self.image
-                .configs(resource_type::BROKER_RESOURCE_TYPE, "")
-                .find(|(key, _)| *key == name)
-                .map(|(_, value)| value)
-        };
-        let node = |name: &str| of_all(name).or_else(|| self.settings.node_configs.get(name).map(String::as_str));
-        config::validate_tiered_storage(before, topic, &|name| node(name).map(str::to_owned))
+        config::validate_tiered_storage(before, topic, &|name| self.cluster_config(name))
     }
 
     /// Checks that a group config, such as the session timeout or heartbeat interval, is within the broker's bounds
@@ -342,7 +354,8 @@ impl Controller {
                 self.check_dynamic_config(name, key, value.trim())
             }
         };
-        values.iter().try_for_each(check).map_err(|reason| ApiError::new(ErrorCode::InvalidRequest, reason))
+        let checked = values.iter().try_for_each(check).and_then(|()| self.check_policy_configs(name, values));
+        checked.map_err(|reason| ApiError::new(ErrorCode::InvalidRequest, reason))
     }
 
     /// Returns the names of a broker's listeners and of the controller listeners.

@@ -32,6 +32,7 @@ mod requests;
 mod scram;
 mod sweep;
 mod tokens;
+mod topic_policy;
 mod topics;
 mod unclean_recovery;
 
@@ -49,6 +50,7 @@ pub use requests::{ControllerRequest, UNLIMITED_QUOTA};
 pub use scram::scram_record;
 pub use sweep::PARTITION_CHANGES_PER_BATCH;
 pub use tokens::DelegationTokenConfig;
+pub use topic_policy::ActiveTopicPolicy;
 pub use unclean_recovery::{RecoveryBlocker, RecoveryEvent};
 
 use metadata::{ELIGIBLE_REPLICAS, METADATA_VERSION, MetadataImage, MetadataVersion};

@@ -1,6 +1,7 @@
 //! Partition reassignment (KIP-455): AlterPartitionReassignments and ListPartitionReassignments.
 
 use crate::partition_change::{PartitionChangeSpec, ReassignmentReplicas};
+use crate::topic_policy::ActiveTopicPolicy;
 use crate::{Controller, ControllerResult, VersionedRecord};
 use metadata::{PartitionCondition, PartitionRegistration, TopicImage};
 use protocol::messages::alter_partition_reassignments_request::{
@@ -26,11 +27,14 @@ impl Controller {
         request: &AlterPartitionReassignmentsRequest<'_>,
     ) -> ControllerResult<AlterPartitionReassignmentsResponse<'static>> {
         let mut records = Vec::new();
+        let policy = self.topic_policy();
         let responses = request.topics.iter().map(|requested| {
             let topic = self.image.topics().by_name(&requested.name);
             let partitions = requested.partitions.iter().map(|partition| {
                 let may_change_factor = request.allow_replication_factor_change;
-                let error = self.reassign_partition(topic, partition, may_change_factor, &mut records).err();
+                let error = check_policy(&policy, topic, partition)
+                    .and_then(|()| self.reassign_partition(topic, partition, may_change_factor, &mut records))
+                    .err();
                 ReassignablePartitionResponse {
                     partition_index: partition.partition_index,
                     error_code: error.as_ref().map_or(0, |error| error.code.code()),
@@ -88,7 +92,7 @@ impl Controller {
         may_change_factor: bool,
     ) -> Result<PartitionChangeSpec, ApiError> {
         let settled = original_replicas(partition);
-        let factor = partition.replicas.iter().filter(|node| !partition.removing.contains(node)).count();
+        let factor = target_replication_factor(partition);
         if target.len() != factor && !may_change_factor {
             let reason = format!(
                 "the reassignment would change the replication factor from {factor} to {}, which the request does not allow",
@@ -160,6 +164,26 @@ impl Controller {
             ..Default::default()
         })
     }
+}
+
+/// Checks a reassignment against the topic policy if it changes the partition's replication factor.
+fn check_policy(
+    policy: &ActiveTopicPolicy,
+    topic: Option<&TopicImage>,
+    requested: &ReassignablePartition,
+) -> Result<(), ApiError> {
+    let (Some(topic), Some(target)) = (topic, &requested.replicas) else { return Ok(()) };
+    match topic.partition(requested.partition_index) {
+        Some(partition) if target_replication_factor(partition) != target.len() => {
+            policy.enforce(topic.name(), |policy| policy.check_replication_factor(target.len()))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Returns the replica count that a partition has once its ongoing reassignment, if any, is complete.
+fn target_replication_factor(partition: &PartitionRegistration) -> usize {
+    partition.replicas.iter().filter(|node| !partition.removing.contains(node)).count()
 }
 
 /// Returns the replicas from before the ongoing reassignment.

@@ -2,6 +2,7 @@ mod auto_balancer;
 mod isr;
 mod kafka_errors;
 mod log_dirs;
+mod topic_policy;
 
 use crate::{Controller, ControllerResult, Settings};
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;

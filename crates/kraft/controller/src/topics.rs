@@ -2,6 +2,7 @@
 
 use crate::internal_topics::InternalTopic;
 use crate::placement::{UsableBroker, assign_replicas};
+use crate::topic_policy::ActiveTopicPolicy;
 use crate::{ChargeMutationQuota, Controller, ControllerResult, VersionedRecord};
 use config::{ConfigOverrides, ConfigSource, RestoreSource, describe_topic, validate_topic};
 use metadata::{
@@ -46,6 +47,7 @@ impl Controller {
         let mut responded = BTreeSet::new();
         let mut topics = Vec::new();
         let mut budget = MAX_PARTITIONS_PER_REQUEST;
+        let policy = self.topic_policy();
         for topic in &request.topics {
             if !responded.insert(&*topic.name) {
                 continue;
@@ -53,7 +55,7 @@ impl Controller {
             let planned = if twice.contains(&*topic.name) {
                 Err(ApiError::new(ErrorCode::InvalidRequest, "Duplicate topic name."))
             } else {
-                self.plan_topic(topic, &mut budget)
+                self.plan_topic(topic, &policy, &mut budget)
             };
             let paid = planned.and_then(|plan| spend(plan.assignments.len()).map(|()| plan));
             topics.push(match paid {
@@ -64,7 +66,12 @@ impl Controller {
         ControllerResult { records, response: CreateTopicsResponse { topics, ..CreateTopicsResponse::default() } }
     }
 
-    fn plan_topic(&mut self, topic: &CreatableTopic<'_>, budget: &mut usize) -> Result<ValidatedTopic, ApiError> {
+    fn plan_topic(
+        &mut self,
+        topic: &CreatableTopic<'_>,
+        policy: &ActiveTopicPolicy,
+        budget: &mut usize,
+    ) -> Result<ValidatedTopic, ApiError> {
         check_topic_name(&topic.name).map_err(|reason| ApiError::new(ErrorCode::InvalidTopicException, reason))?;
         if topic.name == METADATA_TOPIC {
             let reason = format!("Creation of internal topic {METADATA_TOPIC} is prohibited.");
@@ -108,6 +115,7 @@ impl Controller {
         {
             return Err(internal.partition_count_error());
         }
+        self.check_new_topic(policy, &topic.name, &assignments, &configs)?;
         Ok(ValidatedTopic { assignments, configs })
     }
 
@@ -409,13 +417,14 @@ impl Controller {
             request.topics.iter().map(|t| &*t.name).filter(|name| !seen.insert(*name)).collect();
         let mut records = Vec::new();
         let mut budget = MAX_PARTITIONS_PER_REQUEST;
+        let policy = self.topic_policy();
         let mut results = Vec::new();
         let mut responded = BTreeSet::new();
         for topic in request.topics.iter().filter(|topic| responded.insert(&*topic.name)) {
             let added = if twice.contains(&*topic.name) {
                 Err(ApiError::new(ErrorCode::InvalidRequest, "Duplicate topic name."))
             } else {
-                self.add_partitions(topic, &mut budget)
+                self.add_partitions(topic, &policy, &mut budget)
             };
             let added = added.and_then(|new| spend(new.len()).map(|()| new));
             let name = Cow::Owned(topic.name.to_string());
@@ -443,6 +452,7 @@ impl Controller {
     fn add_partitions(
         &mut self,
         requested: &CreatePartitionsTopic<'_>,
+        policy: &ActiveTopicPolicy,
         budget: &mut usize,
     ) -> Result<Vec<VersionedRecord>, ApiError> {
         let (_, id) = self.find_topic(Some(&requested.name), Uuid::ZERO)?;
@@ -478,6 +488,11 @@ impl Controller {
                 .collect::<Result<_, _>>()?,
             None => self.place_partitions(more as usize, factor)?,
         };
+        policy.enforce(&requested.name, |policy| {
+            policy.check_partitions(requested.count as usize)?;
+            let mut other_factors = assignments.iter().map(Vec::len).filter(|replicas| *replicas != factor);
+            other_factors.try_for_each(|replicas| policy.check_replication_factor(replicas))
+        })?;
         let new = |(replicas, index): (&Vec<NodeId>, i32)| self.new_partition(id, index, replicas, LeaderEpoch(0));
         Ok(assignments.iter().zip(now..).map(new).collect())
     }

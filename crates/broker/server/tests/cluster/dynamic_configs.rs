@@ -22,6 +22,12 @@ macro_rules! store_path {
     };
 }
 
+const KERBEROS_JAAS_CONFIG: &str = concat!(
+    "Krb5LoginModule required useKeyTab=true principal=\"kafka/localhost@EXAMPLE.COM\" keyTab=\"",
+    env!("CARGO_MANIFEST_DIR"),
+    "/../../security/kerberos/testdata/kafka.keytab\";"
+);
+
 /// The static configs of the listener `SECURE`, which brokers also use to reach each other.
 const STATIC_CONFIGS: &[(&str, &str)] = &[
     ("log.durability", "pagecache"),
@@ -101,6 +107,7 @@ fn config_changes() -> Vec<(Observer, Vec<Entry>)> {
         (heartbeat, vec![("cordoned.log.dirs", "*", "cordoned: 1")]),
     ];
     changes.push((values_read_on_use, changes_read_on_use()));
+    changes.push((controller, topic_policy_changes()));
     changes.extend(security_changes());
     changes
 }
@@ -130,6 +137,20 @@ fn changes_read_on_use() -> Vec<Entry> {
         ("thalweg.balancer.throttle.bytes.per.second", "1013", "balancer_throttle_bytes_per_second: 1013.0,"),
         ("thalweg.remote.log.deleted.topic.retention.ms", "1009", "deleted_topic_remote_retention_ms: 1009,"),
         ("transaction.partition.verification.enable", "False", "verifies_transaction_partitions: false"),
+    ]
+}
+
+fn topic_policy_changes() -> Vec<Entry> {
+    vec![
+        ("thalweg.topic.policy.exempt.pattern", "exempt", "text: \"exempt\""),
+        ("thalweg.topic.policy.max.partitions", "101", "max: Some(101)"),
+        ("thalweg.topic.policy.max.replication.factor", "102", "max: Some(102)"),
+        ("thalweg.topic.policy.max.retention.bytes", "103", "max: Some(103)"),
+        ("thalweg.topic.policy.max.retention.ms", "104", "max: Some(104)"),
+        ("thalweg.topic.policy.min.insync.replicas", "5", "min: Some(5)"),
+        ("thalweg.topic.policy.min.replication.factor", "6", "min: Some(6)"),
+        ("thalweg.topic.policy.min.retention.ms", "7", "min: Some(7)"),
+        ("thalweg.topic.policy.name.pattern", "allowed", "text: \"allowed\""),
     ]
 }
 
@@ -167,6 +188,16 @@ fn security_changes() -> Vec<(Observer, Vec<Entry>)> {
             ("sasl.mechanism.inter.broker.protocol", "SCRAM-SHA-256", "mechanism: Scram(Sha256)"),
             ("ssl.endpoint.identification.algorithm", "", "verify_hostname: false"),
         ]),
+        (|node| format!("{:?}", node.broker().authentication), vec![
+            ("listener.name.secure.gssapi.sasl.jaas.config", KERBEROS_JAAS_CONFIG, "Acceptor {"),
+            ("sasl.enabled.mechanisms", "PLAIN,GSSAPI", "Gssapi: SaslMechanismConfig"),
+            ("sasl.kerberos.min.time.before.relogin", "7000", "min_interval: 7s"),
+            ("sasl.kerberos.principal.to.local.rules", "RULE:[1:$1]/U", "case: Upper"),
+            ("sasl.kerberos.service.name", "kafka", "service_name: Some(\"kafka\")"),
+            ("sasl.kerberos.ticket.renew.jitter", "0.25", "jitter: 0.25"),
+            ("sasl.kerberos.ticket.renew.window.factor", "0.5", "window_factor: 0.5"),
+            ("sasl.mechanism.inter.broker.protocol", "GSSAPI", "mechanism: Gssapi"),
+        ]),
     ]
 }
 
@@ -198,7 +229,7 @@ fn controller(node: &Node) -> String {
     let mut state = String::new();
     let inspected = node.broker().context.quorum.try_append(|controller| {
         let topic = controller.image().topics().by_name("plain").expect("the topic should exist");
-        state = format!("unclean: {}", controller.allows_unclean_election(topic));
+        state = format!("unclean: {}, {:?}", controller.allows_unclean_election(topic), controller.topic_policy());
         Vec::new()
     });
     inspected.expect("the controller should be active");

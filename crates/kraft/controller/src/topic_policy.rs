@@ -1,0 +1,99 @@
+//! Enforces the topic policy ([`TopicPolicy`]) on requests that create or change topics.
+
+use crate::Controller;
+use crate::internal_topics::InternalTopic;
+use config::{TOPIC_POLICY_PREFIX, TopicConfig, TopicPolicy};
+use std::collections::BTreeMap;
+use types::{ApiError, ConfigError, ErrorCode, NodeId};
+
+type Configs = BTreeMap<String, String>;
+
+const BROKER_RESOURCE_TYPE: i8 = 4;
+/// The topic in which the SQL servers publish the status of their queries. It has no [`InternalTopic`] rules, because
+/// its records expire.
+const SQL_STATUS_TOPIC: &str = "_thalweg_sql_status";
+
+/// The topic policy in effect for one request.
+///
+/// The policy can be invalid even though every change to it is validated, because the static configs of controllers can
+/// differ. Requests that the policy would check are then rejected.
+#[derive(Debug)]
+pub struct ActiveTopicPolicy(Result<TopicPolicy, ConfigError>);
+
+impl ActiveTopicPolicy {
+    /// Runs `check`, unless `topic` is internal or exempt. Returns POLICY_VIOLATION if it fails.
+    pub(crate) fn enforce(
+        &self,
+        topic: &str,
+        check: impl FnOnce(&TopicPolicy) -> Result<(), ConfigError>,
+    ) -> Result<(), ApiError> {
+        if InternalTopic::by_name(topic).is_some() || topic == SQL_STATUS_TOPIC {
+            return Ok(());
+        }
+        let checked = match &self.0 {
+            Ok(policy) if policy.is_exempt(topic) => Ok(()),
+            Ok(policy) => check(policy).map_err(|limit| format!("Topic '{topic}' violates the topic policy: {limit}.")),
+            Err(error) => Err(format!("The topic policy is invalid: {error}.")),
+        };
+        checked.map_err(|reason| ApiError::new(ErrorCode::PolicyViolation, reason))
+    }
+}
+
+impl Controller {
+    /// Returns the topic policy that the cluster-wide and static configs define.
+    #[must_use]
+    pub fn topic_policy(&self) -> ActiveTopicPolicy {
+        ActiveTopicPolicy(TopicPolicy::resolve(&|name| self.cluster_config(name)))
+    }
+
+    /// Checks a new topic, given the replicas of each partition and its config overrides.
+    pub(crate) fn check_new_topic(
+        &self,
+        policy: &ActiveTopicPolicy,
+        topic: &str,
+        assignments: &[Vec<NodeId>],
+        configs: &Configs,
+    ) -> Result<(), ApiError> {
+        policy.enforce(topic, |policy| {
+            policy.check_name(topic)?;
+            policy.check_partitions(assignments.len())?;
+            assignments.iter().try_for_each(|replicas| policy.check_replication_factor(replicas.len()))?;
+            policy.check_configs(None, &self.effective_config(configs)?)
+        })
+    }
+
+    /// Checks a change to a topic's config overrides.
+    pub(crate) fn check_topic_config_change(
+        &self,
+        policy: &ActiveTopicPolicy,
+        topic: &str,
+        before: &Configs,
+        after: &Configs,
+    ) -> Result<(), ApiError> {
+        // If the current overrides are invalid, all new values are checked.
+        let before = self.effective_config(before).ok();
+        policy.enforce(topic, |policy| policy.check_configs(before.as_ref(), &self.effective_config(after)?))
+    }
+
+    /// Validates the policy's own configs among the new dynamic configs of `broker`, which is empty for all brokers.
+    pub(crate) fn check_policy_configs(&self, broker: &str, values: &Configs) -> Result<(), ConfigError> {
+        if broker.is_empty() {
+            let value = |name: &str| values.get(name).or_else(|| self.settings.node_configs.get(name)).cloned();
+            return TopicPolicy::resolve(&value).map(drop);
+        }
+        match values.keys().find(|key| key.starts_with(TOPIC_POLICY_PREFIX)) {
+            Some(key) => Err(format!("{key} applies to the whole cluster: set it without a broker ID").into()),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns a config's cluster-wide dynamic value, or else its value in this controller's configuration file.
+    pub(crate) fn cluster_config(&self, name: &str) -> Option<String> {
+        let dynamic = self.image.configs(BROKER_RESOURCE_TYPE, "").find(|(key, _)| *key == name);
+        dynamic.map(|(_, value)| value.to_owned()).or_else(|| self.settings.node_configs.get(name).cloned())
+    }
+
+    fn effective_config(&self, overrides: &Configs) -> Result<TopicConfig, ConfigError> {
+        TopicConfig::resolve(&|name| self.cluster_config(name), overrides)
+    }
+}
