@@ -4,14 +4,17 @@ mod admin;
 mod attacks;
 mod authentication;
 mod cli_commands;
+mod cli_usability;
 mod cluster;
 mod cluster_commands;
 mod cluster_tools;
 mod codecs;
 mod console;
 mod consumer_lag;
+mod container_startup;
 mod crash;
 mod crash_migration;
+mod dev_command;
 pub(crate) mod differential;
 mod disk;
 mod dump_commands;
@@ -23,9 +26,11 @@ mod group_tools;
 mod groups;
 mod guide;
 mod harness_self_tests;
+mod helm_chart;
 mod help_examples;
 mod http;
 mod injected_broker_faults;
+mod kerberos;
 mod large_text;
 mod limits;
 mod log_dir_compat;
@@ -37,6 +42,7 @@ mod operator_tasks;
 mod permissions;
 mod postgres_comparison;
 mod record_commands;
+mod record_formats;
 mod rolling_migration;
 mod schema_benchmarks;
 mod schema_races;
@@ -47,6 +53,7 @@ mod sql_front_ends;
 mod sql_scans;
 mod sql_service;
 pub(crate) mod table;
+mod test_broker;
 mod tiered_storage;
 mod transaction_commands;
 
@@ -65,6 +72,21 @@ pub(crate) const OBJECT_STORE_SCENARIOS: &[(&str, Scenario)] = &[
     ("tiered_storage_works_with_rclone", |context| tiered_storage::works_with(context, S3Server::Rclone)),
     ("tiered_storage_works_with_seaweedfs", |context| tiered_storage::works_with(context, S3Server::SeaweedFs)),
 ];
+
+/// The scenarios of `cargo xtask engines`. They are not among [`ALL_SCENARIOS`], because the engines are large downloads
+/// and slow to start.
+pub(crate) const ENGINE_SCENARIOS: &[(&str, Scenario)] = &[
+    ("the_guide_works_with_clickhouse", |context| guide::engines::CLICKHOUSE.run(context)),
+    ("the_guide_works_with_connect_debezium", |context| guide::engines::DEBEZIUM.run(context)),
+    CONNECT_FILE_SCENARIO,
+    ("the_guide_works_with_connect_iceberg", |context| guide::engines::ICEBERG.run(context)),
+    ("the_guide_works_with_flink", |context| guide::engines::FLINK.run(context)),
+    ("the_guide_works_with_spark", |context| guide::engines::SPARK.run(context)),
+];
+
+/// The only scenario of `cargo xtask engines` that is cheap enough for [`ALL_SCENARIOS`].
+const CONNECT_FILE_SCENARIO: (&str, Scenario) =
+    ("the_guide_works_with_connect_files", |context| guide::engines::CONNECT_FILE.run(context));
 
 /// All scenarios by name, in execution order.
 pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
@@ -93,6 +115,11 @@ pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
     ("mutant_stripped_producer_ids_are_caught", injected_broker_faults::detects_stripped_producer_ids),
     ("records_keep_keys_headers_nulls_and_timestamps", codecs::keys_headers_and_timestamps),
     ("text_round_trips_through_kcat_unchanged", large_text::kcat_round_trips_large_text),
+    ("container_variables_configure_and_format_a_node", container_startup::variables_configure_and_format),
+    ("container_open_listener_needs_opt_in_or_a_loopback_only_machine", container_startup::open_listener_needs_opt_in),
+    ("container_voter_with_an_empty_disk_rejoins", container_startup::emptied_voter_rejoins),
+    ("container_scripts_run_kafka_tools", container_startup::image_scripts_run_kafka_tools),
+    ("container_scripts_read_mounted_files", container_startup::image_scripts_read_mounted_files),
     ("kill_9_under_load_loses_nothing_acked", crash::kill_9_under_load),
     ("sigterm_under_load_is_a_clean_shutdown", crash::sigterm_under_load),
     ("acked_topics_survive_kill_9", crash::topic_changes_survive_crash),
@@ -156,6 +183,7 @@ pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
     ("attack_s48_abandoned_fetch_sessions_use_bounded_memory", attacks::floods::fetch_sessions),
     ("attack_s49_malicious_metrics_requests_have_no_side_effects", metrics::hostile_scrapers),
     ("clients_log_in_by_certificate_password_and_token", authentication::clients_authenticate),
+    ("clients_and_nodes_log_in_with_kerberos", kerberos::clients_and_nodes_authenticate),
     ("fetches_smaller_than_a_batch_make_progress", limits::batch_larger_than_fetch_limit),
     ("a_long_poll_fetch_returns_on_append", limits::long_poll_fetch),
     ("a_batch_over_max_message_bytes_is_rejected", limits::oversized_batch),
@@ -164,6 +192,8 @@ pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
     ("connections_over_max_connections_per_ip_are_refused", limits::connections_per_ip),
     ("our_cli_works_against_kafka", cli_commands::cli_against_kafka),
     ("our_cli_works_against_the_node", cli_commands::cli_against_broker_under_test),
+    ("our_cli_has_colors_confirmations_profiles_and_a_debug_bundle", cli_usability::terminal_profiles_and_bundle),
+    ("help_examples_print_json", help_examples::help_examples_print_json),
     ("every_help_example_works", help_examples::help_examples_run),
     ("demo_once_verifies_every_record_and_exits", cli_commands::demo_once_verifies_records),
     ("a_demo_loses_nothing_when_a_node_is_killed", cli_commands::multi_node_demo),
@@ -188,7 +218,14 @@ pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
     ("a_consume_follow_exits_on_a_closed_pipe", cli_commands::consume_follow_exits_on_closed_pipe),
     ("a_consume_follow_exits_on_timeout", operator_tasks::consume_follow_times_out),
     ("what_the_demo_prints_as_example_commands_runs_verbatim", operator_tasks::demo_hints_are_runnable),
+    ("dev_cluster_serves_sql_and_sample_data_and_restarts", dev_command::cluster_serves_and_restarts),
+    ("dev_node_runs_alone_and_removes_its_data", dev_command::temporary_node_runs_alone),
+    ("test_broker_packages_work_as_the_guide_shows", test_broker::packages_work_as_the_guide_shows),
+    ("the_helm_chart_renders_configs_that_a_node_accepts", helm_chart::renders_valid_configs),
     ("the_guide_works_when_copied", guide::examples_run_verbatim),
+    CONNECT_FILE_SCENARIO,
+    ("produce_and_consume_handle_keys_json_schemas_and_ranges", record_formats::produce_and_consume),
+    ("http_rest_proxy_reads_by_offset", record_formats::rest_proxy_reads_by_offset),
     ("records_with_schemas_round_trip_with_python", schemas::python_and_cli_interoperate),
     ("records_with_schemas_go_between_all_clients", schemas::all_clients_interoperate),
     ("topics_reject_records_without_their_schemas", schemas::topic_schema_validation),
@@ -222,7 +259,10 @@ pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
     ("tiered_records_survive_a_failing_s3_and_their_topics_deletion", tiered_storage::works_with_flaky_s3),
     ("tiered_records_are_read_from_azure", tiered_storage::works_with_azure),
     ("http_rest_proxy_survives_request_timeouts_and_topic_recreation", http::rest_state_outlives_requests),
-    ("the_security_guide_examples_run_verbatim", guide::security_examples_run_verbatim),
+    (
+        "the_security_guide_sets_up_a_cluster_with_sql_and_all_services",
+        guide::security::secure_cluster_starts_without_warnings,
+    ),
     ("the_demos_records_survive_the_next_retention_check", operator_tasks::demo_records_survive_retention),
     ("configs_without_effect_cause_a_warning_when_set", operator_tasks::warns_about_no_op_configs),
     ("a_single_node_opens_one_port", operator_tasks::single_node_opens_one_port),

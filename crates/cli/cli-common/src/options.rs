@@ -1,9 +1,10 @@
 //! Options shared by several commands.
 
-use crate::named_clusters::NamedClusters;
 use crate::output::Failure;
 pub use crate::output::OutputFormat;
+use crate::profiles::Profiles;
 use crate::properties::{load_properties, resolve_placeholders};
+use crate::units::parse_millis;
 use auth::Mechanism;
 use clap::Args;
 use client::{Client, ClientOptions};
@@ -19,6 +20,9 @@ use tokio::time::Duration;
 
 /// Default command timeout.
 const DEFAULT_COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The longest command timeout, which keeps deadlines from overflowing.
+const MAX_COMMAND_TIMEOUT: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 
 /// The default address of a local node.
 const DEFAULT_BOOTSTRAP: &str = "127.0.0.1:9092";
@@ -61,6 +65,14 @@ impl HttpOptions {
     }
 }
 
+/// The `--output` option of a command that does not connect to a cluster.
+#[derive(Args, Clone, Copy)]
+pub struct OutputArgs {
+    /// Output format
+    #[arg(long, short, value_enum, default_value_t = OutputFormat::Text)]
+    pub output: OutputFormat,
+}
+
 /// Options of every command that connects to a cluster.
 #[derive(Args, Clone)]
 pub struct ConnectionArgs {
@@ -70,13 +82,12 @@ pub struct ConnectionArgs {
         short = 'b',
         aliases = ["bootstrap-server", "bootstrap-servers", "brokers", "broker-list"],
         value_name = "HOST:PORT",
-        conflicts_with = "cluster",
         global = true
     )]
     bootstrap: Option<String>,
-    /// A named cluster from ~/.config/thalweg/clusters, whose lines are NAME=HOST:PORT [env: THALWEG_CLUSTER]
+    /// The profile to connect with; see `thalweg profile` [default: the current profile] [env: THALWEG_PROFILE]
     #[arg(long, short = 'X', value_name = "NAME", global = true)]
-    cluster: Option<String>,
+    profile: Option<String>,
     /// Client config file, as for Kafka's tools: security.protocol, ssl.*, sasl.*, bootstrap.servers [env:
     /// THALWEG_COMMAND_CONFIG]
     #[arg(long, value_name = "FILE", aliases = ["consumer.config", "producer.config"], global = true)]
@@ -84,9 +95,9 @@ pub struct ConnectionArgs {
     /// Output format
     #[arg(long, short, value_enum, default_value_t = OutputFormat::Text, global = true)]
     pub output: OutputFormat,
-    /// Timeout in seconds [default: 30]
-    #[arg(long, value_name = "SECONDS", global = true, value_parser = seconds_parser())]
-    timeout: Option<u64>,
+    /// Timeout, such as 90s or 5m; a plain number is in seconds [default: 30s]
+    #[arg(long, value_name = "DURATION", global = true, value_parser = parse_timeout)]
+    timeout: Option<Duration>,
     /// Log more to stderr: -v for retries, -vv for everything
     #[arg(long, short, action = clap::ArgAction::Count, global = true)]
     pub verbose: u8,
@@ -100,32 +111,48 @@ impl ConnectionArgs {
 
     /// Returns the timeout only if the user specified one.
     pub fn explicit_timeout(&self) -> Option<Duration> {
-        self.timeout.map(Duration::from_secs)
+        self.timeout
     }
 
-    /// Loads the client config from the file given by the command line, the environment or the selected cluster, in
-    /// that order.
+    /// Returns the name of the selected profile: `--profile`, `THALWEG_PROFILE` or the current profile, in that order.
+    ///
+    /// If the user gave bootstrap addresses, only `--profile` counts, so that a profile's credentials are never sent to
+    /// another cluster by accident.
+    pub fn profile_name(&self) -> Result<Option<String>, Failure> {
+        if self.profile.is_some() || self.bootstrap.is_some() || non_empty_env_var("THALWEG_BOOTSTRAP").is_some() {
+            return Ok(self.profile.clone());
+        }
+        match (non_empty_env_var("THALWEG_PROFILE"), Profiles::locate()) {
+            (None, Some(profiles)) => profiles.current(),
+            (name, _) => Ok(name),
+        }
+    }
+
+    fn load_profile(&self) -> Result<Properties, Failure> {
+        let Some(name) = self.profile_name()? else { return Ok(Properties::default()) };
+        resolve_placeholders(&Profiles::require()?.load(&name)?, &format!("profile {name}"))
+    }
+
+    /// Loads the client config from `--command-config`, `--profile`, `THALWEG_COMMAND_CONFIG` or the selected profile,
+    /// in that order.
     pub fn load_client_config(&self) -> Result<Properties, Failure> {
-        let file = match self
-            .command_config
-            .clone()
-            .or_else(|| non_empty_env_var("THALWEG_COMMAND_CONFIG").map(PathBuf::from))
-        {
-            Some(file) => Some(file),
-            // If the user gave bootstrap addresses directly, no named cluster is selected, so there is no config file
-            // to load from one.
-            None if self.bootstrap.is_some()
-                || (self.cluster.is_none() && non_empty_env_var("THALWEG_BOOTSTRAP").is_some()) =>
-            {
-                None
-            }
-            None => {
-                let name = self.cluster.clone().or_else(|| non_empty_env_var("THALWEG_CLUSTER"));
-                NamedClusters::from_user_config()?.command_config_path(name.as_deref())
-            }
-        };
-        let Some(file) = file else { return Ok(Properties::default()) };
-        resolve_placeholders(&load_properties(&file)?, &file.display().to_string())
+        let from_env = || non_empty_env_var("THALWEG_COMMAND_CONFIG").filter(|_| self.profile.is_none());
+        match self.command_config.clone().or_else(|| from_env().map(PathBuf::from)) {
+            Some(file) => resolve_placeholders(&load_properties(&file)?, &file.display().to_string()),
+            None => self.load_profile(),
+        }
+    }
+
+    /// Returns the command-line arguments that make a child process with the same environment connect in the same way.
+    #[must_use]
+    pub fn to_args(&self) -> Vec<OsString> {
+        let options = [
+            ("--bootstrap", self.bootstrap.clone().map(OsString::from)),
+            ("--profile", self.profile.clone().map(OsString::from)),
+            ("--command-config", self.command_config.clone().map(OsString::from)),
+            ("--timeout", self.timeout.map(|timeout| format!("{}ms", timeout.as_millis()).into())),
+        ];
+        options.into_iter().filter_map(|(name, value)| Some([name.into(), value?])).flatten().collect()
     }
 
     /// Returns the TLS and authentication settings.
@@ -141,6 +168,8 @@ impl ConnectionArgs {
         let settings = self.load_client_config()?;
         let protocol = settings.get("security.protocol").unwrap_or_default().to_ascii_uppercase();
         let mechanism = settings.get("sasl.mechanism").and_then(|name| Mechanism::parse(name.trim()).ok());
+        // Like a certificate, a Kerberos ticket identifies only the service itself: its users cannot pass theirs on.
+        let mechanism = mechanism.filter(|mechanism| *mechanism != Mechanism::Gssapi);
         let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
         let service =
             KafkaEndpoint { bootstrap: self.bootstrap_servers()?, properties: settings.iter().map(owned).collect() };
@@ -156,30 +185,30 @@ impl ConnectionArgs {
         Ok(ClusterAccess { service, anonymous, logins, acts_for_users: false, tls })
     }
 
-    /// Returns the bootstrap addresses from the command line, the environment, the client config, the cluster named
-    /// `default`, or localhost, in that order.
+    /// Returns the bootstrap addresses that the user selected, or else those of a local node.
     pub fn bootstrap_servers(&self) -> Result<String, Failure> {
-        if let Some(addresses) = &self.bootstrap {
-            return Ok(addresses.clone());
+        Ok(self.selected_bootstrap_servers()?.unwrap_or_else(|| DEFAULT_BOOTSTRAP.to_owned()))
+    }
+
+    /// Returns the bootstrap addresses from `--bootstrap`, `--profile`, `--command-config`, `THALWEG_BOOTSTRAP`,
+    /// `THALWEG_COMMAND_CONFIG` or the selected profile, in that order.
+    pub fn selected_bootstrap_servers(&self) -> Result<Option<String>, Failure> {
+        let addresses = |settings: Properties| settings.get("bootstrap.servers").map(str::to_owned);
+        if self.bootstrap.is_some() {
+            return Ok(self.bootstrap.clone());
         }
-        if let Some(name) = &self.cluster {
-            return NamedClusters::from_user_config()?.bootstrap_for(name);
+        if self.profile.is_none() {
+            let (of_file, of_env) = (addresses(self.load_client_config()?), non_empty_env_var("THALWEG_BOOTSTRAP"));
+            let found = if self.command_config.is_some() { of_file.or(of_env) } else { of_env.or(of_file) };
+            if found.is_some() {
+                return Ok(found);
+            }
         }
-        let settings = self.load_client_config()?;
-        let of_the_file = settings.get("bootstrap.servers").map(str::to_owned);
-        // The bootstrap addresses in a config file that was given on the command line take precedence over
-        // `THALWEG_BOOTSTRAP`.
-        let (first, second) = match self.command_config {
-            Some(_) => (of_the_file, non_empty_env_var("THALWEG_BOOTSTRAP")),
-            None => (non_empty_env_var("THALWEG_BOOTSTRAP"), of_the_file),
-        };
-        if let Some(addresses) = first.or(second) {
-            return Ok(addresses);
-        }
-        let clusters = NamedClusters::from_user_config()?;
-        match non_empty_env_var("THALWEG_CLUSTER") {
-            Some(name) => clusters.bootstrap_for(&name),
-            None => Ok(clusters.default_bootstrap().unwrap_or_else(|| DEFAULT_BOOTSTRAP.to_owned())),
+        match (addresses(self.load_profile()?), self.profile_name()?) {
+            (None, Some(name)) => {
+                Err(Failure::msg(format!("profile {name} has no bootstrap.servers; add it, or use -b")))
+            }
+            (found, _) => Ok(found),
         }
     }
 
@@ -257,9 +286,12 @@ impl LogOptions {
     }
 }
 
-/// Returns a parser for seconds, limited to a year so that deadlines cannot overflow.
-fn seconds_parser() -> clap::builder::RangedU64ValueParser {
-    clap::value_parser!(u64).range(1..=366 * 24 * 60 * 60)
+fn parse_timeout(text: &str) -> Result<Duration, String> {
+    let timeout = text.parse().map(Duration::from_secs).or_else(|_| parse_millis(text).map(Duration::from_millis))?;
+    if timeout.is_zero() || timeout > MAX_COMMAND_TIMEOUT {
+        return Err("the timeout must be between 1ms and 366d".to_owned());
+    }
+    Ok(timeout)
 }
 
 /// Parses `NAME=VALUE`.

@@ -1,10 +1,12 @@
 //! Terminal output: messages, tables, JSON lines and progress.
 
+use crate::progress::bar_style;
+use crate::style::{Style, stdout_has_color};
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use std::borrow::Cow;
 use std::fmt::Display;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use tokio::time::Instant;
 
 /// The output format.
@@ -65,6 +67,27 @@ pub fn print_empty_notice(format: OutputFormat, sentence: &str) {
     }
 }
 
+/// Prints a failure to stderr: after `error:` on a terminal, and otherwise after the program's name, which identifies
+/// the source in the log of a script.
+pub fn print_error(message: impl Display) {
+    let prefix = if io::stderr().is_terminal() { "error:" } else { "thalweg:" };
+    eprintln!("{} {message}", Style::Bad.stderr(prefix));
+}
+
+/// Prints a warning to stderr, with a prefix chosen as in [`print_error`].
+pub fn print_warning(message: impl Display) {
+    let prefix = if io::stderr().is_terminal() { "warning:" } else { "thalweg:" };
+    eprintln!("{} {message}", Style::Warning.stderr(prefix));
+}
+
+/// Prints the result of a command as `value` or as `sentence`, depending on the output format.
+pub fn print_result(format: OutputFormat, value: Value, sentence: impl Display) -> Result<(), Failure> {
+    match format {
+        OutputFormat::Json => print_line(value),
+        OutputFormat::Text => print_line(sentence),
+    }
+}
+
 /// Prints a JSON value on one line.
 pub fn print_json_line(value: &Value) -> Result<(), Failure> {
     print_line(value)
@@ -96,13 +119,13 @@ pub fn sanitize_for_terminal(text: &str) -> Cow<'_, str> {
     text.chars().map(|c| if acts(c) { c.escape_default().to_string() } else { c.to_string() }).collect()
 }
 
-/// Prints a table with columns sized to fit. Cells are sanitized, so they may contain untrusted text.
+/// Prints a table. On a terminal, it is colored and fitted to the width; otherwise each row is one plain line. Cells are
+/// never truncated. They are sanitized, so they may contain untrusted text.
 pub fn print_table(headings: &[&str], rows: &[Vec<String>]) -> Result<(), Failure> {
-    let mut table = comfy_table::Table::new();
-    table.load_style(comfy_table::presets::NOTHING).set_header(headings);
-    table.add_rows(rows.iter().map(|row| row.iter().map(|cell| sanitize_for_terminal(cell))));
-    table.column_iter_mut().for_each(|column| _ = column.set_padding((0, 2)));
-    table.lines().try_for_each(|text| print_line(text.trim_end()))
+    let sanitize = |row: &Vec<String>| row.iter().map(|cell| sanitize_for_terminal(cell).into_owned()).collect();
+    let rows: Vec<Vec<String>> = rows.iter().map(sanitize).collect();
+    let width = terminal_size::terminal_size_of(io::stdout()).map(|(width, _)| usize::from(width.0));
+    crate::table::render(headings, &rows, width, stdout_has_color()).into_iter().try_for_each(print_line)
 }
 
 /// Shows the progress of a command that processes many records. It is shown only if standard error is a terminal.
@@ -124,11 +147,20 @@ impl ProgressReporter {
         ProgressReporter { label, bar, started_at: Instant::now(), records: 0, bytes: 0 }
     }
 
+    /// Shows a bar that is full after `records` records.
+    #[must_use]
+    pub fn with_total(self, records: u64) -> ProgressReporter {
+        self.bar.set_style(bar_style("[{bar:12.cyan}] {wide_msg}"));
+        self.bar.set_length(records);
+        self
+    }
+
     /// Counts a batch of records.
     pub fn add(&mut self, records: u64, bytes: u64) {
         self.records += records;
         self.bytes += bytes;
         if !self.bar.is_hidden() {
+            self.bar.set_position(self.records);
             self.bar.set_message(self.summary());
         }
     }

@@ -1,6 +1,6 @@
 //! Runs a command to completion and converts its outcome to an exit status.
 
-use crate::output::{Failure, print_line};
+use crate::output::{Failure, OutputFormat, print_error, print_result};
 use crate::signals::ShutdownSignals;
 use crate::systemd::{READY, notify};
 use http_server::RunningService;
@@ -49,9 +49,9 @@ pub fn serve_until_shutdown(
 }
 
 /// Reports to systemd and on standard output that a standalone service is ready at `address`.
-pub fn announce_ready(address: impl Display) -> Result<(), Failure> {
+pub fn announce_ready(format: OutputFormat, address: impl Display) -> Result<(), Failure> {
     notify(READY);
-    print_line(format_args!("ready {address}"))
+    print_result(format, serde_json::json!({"ready": address.to_string()}), format_args!("ready {address}"))
 }
 
 /// Prints a failure, and returns the exit status for `outcome`.
@@ -62,7 +62,7 @@ pub fn exit_code(outcome: Result<(), Failure>) -> ExitCode {
         // It is not a failure if the program that reads the output closes it early, as `head` does.
         Ok(()) | Err(Failure::BrokenPipe) => ExitCode::SUCCESS,
         Err(Failure::Message(message)) => {
-            eprintln!("thalweg: {message}");
+            print_error(message);
             ExitCode::FAILURE
         }
     }

@@ -17,7 +17,7 @@ use std::process::ExitCode;
 
 /// The SQL shell and server of Thalweg. You can also run them as `thalweg sql` and `thalweg sql-server`.
 #[derive(Parser)]
-#[command(name = "thalweg-sql", version, max_term_width = 100)]
+#[command(name = "thalweg-sql", version, max_term_width = 100, styles = cli_common::style::HELP_STYLES)]
 struct Args {
     #[command(subcommand)]
     command: Command,

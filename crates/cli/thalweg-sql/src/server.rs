@@ -76,7 +76,7 @@ pub(crate) fn run_standalone(args: &ServerArgs) -> Result<(), Failure> {
         tracing::info!(address = %listener.address(), "Postgres");
         services.push(start_postgres(&engine, listener, None, tls)?);
     }
-    serve_until_shutdown(&services, || announce_ready(services[0].url()))
+    serve_until_shutdown(&services, || announce_ready(args.connection.output, services[0].url()))
 }
 
 fn start_http(engine: &Engine, listener: Listener, auth_config: AuthConfig) -> Result<RunningService, Failure> {

@@ -2,6 +2,7 @@
 //! are translated. For other known mistakes, the error includes a hint with the correct command.
 
 mod hints;
+mod records;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command};
@@ -16,7 +17,7 @@ const GLOBAL_OPTIONS: [(&str, bool); 14] = [
     ("--brokers", true),
     ("--broker-list", true),
     ("-X", true),
-    ("--cluster", true),
+    ("--profile", true),
     ("--command-config", true),
     ("-o", true),
     ("--output", true),
@@ -37,7 +38,13 @@ pub(crate) fn normalize_args(root: &Command, mut words: Vec<OsString>) -> Vec<Os
     let (command, mut end) = leaf_subcommand(root, &words[1 + early..]);
     end += 1;
     let moved: Vec<OsString> = words.drain(1..=early).collect();
-    let rest = words.split_off(end);
+    let mut rest = words.split_off(end);
+    match words.get(1).and_then(|word| word.to_str()) {
+        Some("consume") => rest = records::translate_consume(rest),
+        // Leave `-t` in place, so that clap rejects it and the hint explains the choice.
+        Some("produce") if records::is_ambiguous_file(command, &rest) => return [words, moved, rest].concat(),
+        _ => {}
+    }
     let (mut named, mut others) = (Vec::new(), Vec::new());
     let mut rest = rest.into_iter();
     while let Some(word) = rest.next() {

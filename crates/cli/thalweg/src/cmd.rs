@@ -7,12 +7,18 @@ pub(crate) mod cluster;
 pub(crate) mod completion_and_man;
 pub(crate) mod config;
 pub(crate) mod consume;
+pub(crate) mod debug;
 pub(crate) mod demo;
+pub(crate) mod dev;
 pub(crate) mod doctor;
+mod environment;
 pub(crate) mod group;
 pub(crate) mod http_services;
+pub(crate) mod kubernetes;
+mod local_cluster;
 pub(crate) mod migration;
 pub(crate) mod produce;
+pub(crate) mod profile;
 pub(crate) mod quota;
 pub(crate) mod schema;
 pub(crate) mod security;
@@ -23,6 +29,8 @@ pub(crate) mod token;
 pub(crate) mod topic;
 pub(crate) mod transaction;
 mod unimplemented_configs;
+pub(crate) mod user;
+pub(crate) mod version;
 
 use crate::cmd::args::{Args, Command};
 use cli_common::output::Failure;
@@ -38,6 +46,7 @@ pub(crate) fn run(args: Args, words: &[OsString]) -> Result<(), Failure> {
         Command::Group(command) => client_command(command.connection().verbose, group::run(command)),
         Command::Streams(command) => client_command(command.connection().verbose, streams::run(command)),
         Command::Transaction(command) => client_command(command.connection().verbose, transaction::run(command)),
+        Command::User(command) => client_command(command.connection().verbose, user::run(command)),
         Command::Acl(command) => client_command(command.connection().verbose, acl::run(command)),
         Command::Quota(command) => client_command(command.connection().verbose, quota::run(command)),
         Command::Token(command) => client_command(command.connection().verbose, token::run(command)),
@@ -50,13 +59,18 @@ pub(crate) fn run(args: Args, words: &[OsString]) -> Result<(), Failure> {
         Command::RestProxy(command) => command.run(),
         Command::Console(command) => command.run(),
         Command::Services(log) => http_services::run_supervised(&log),
+        Command::Dev(command) => dev::run(&command),
         Command::Demo(command) => demo::run(&command),
         Command::Security(command) => security::run(&command),
+        Command::Kubernetes(command) => kubernetes::run(&command),
         Command::Storage(command) => storage::run(command),
         Command::Completion(command) => completion_and_man::print_completion_script(&command),
         Command::Man(command) => completion_and_man::write_man_pages(&command),
         Command::Bench(command) => client_command(command.connection().verbose, bench::run(command)),
         Command::Doctor(command) => client_command(command.connection.verbose, doctor::run(command)),
+        Command::Debug(debug::DebugCommand::Bundle(args)) => client_command(args.connection.verbose, debug::run(args)),
+        Command::Profile(command) => profile::run(command),
+        Command::Version(command) => client_command(command.connection.verbose, version::run(command)),
         Command::Migrate(command) => client_command(command.connection.verbose, migration::run(command)),
         Command::Cluster(command) => client_command(command.connection().verbose, cluster::run(command)),
     }

@@ -1,9 +1,11 @@
 //! The `thalweg` executable. It parses arguments and prints results; the work is done by the library crates.
 
 mod arg_compat;
+mod broker_queries;
 mod cmd;
 mod names;
 mod position;
+mod redaction;
 
 use crate::cmd::args;
 use clap::{CommandFactory, Parser};
@@ -18,7 +20,7 @@ fn main() -> ExitCode {
     match args::Args::parse_server_args(&words).map_or_else(|| parse_command_line(&mut words), Ok) {
         Ok(args) => cli_common::runtime::exit_code(cmd::run(args, &words)),
         Err(message) => {
-            eprintln!("thalweg: {message}");
+            cli_common::output::print_error(message);
             ExitCode::from(USAGE_EXIT_CODE)
         }
     }

@@ -40,11 +40,15 @@ fn parse_topic_arg(word: &str) -> Result<TopicNameOrPattern<'_>, Failure> {
     if is_name(word) {
         return Ok(TopicNameOrPattern::Name(word));
     }
-    let expression = if word.starts_with('^') { word.to_owned() } else { format!("^(?:{word})$") };
-    let pattern = Regex::new(&expression).map_err(|_| {
+    let pattern = parse_pattern(word).map_err(|_| {
         Failure::msg(format!("`{}` is not a valid topic name or regular expression", word.escape_debug()))
     })?;
     Ok(TopicNameOrPattern::Pattern(pattern))
+}
+
+/// Compiles a pattern with the rules of [`parse_topic_arg`].
+pub(crate) fn parse_pattern(word: &str) -> Result<Regex, regex::Error> {
+    Regex::new(&if word.starts_with('^') { word.to_owned() } else { format!("^(?:{word})$") })
 }
 
 /// Returns a predicate for topic names that match one of `words`. Every name matches if there are no words.
@@ -111,6 +115,8 @@ pub(crate) async fn topics_to_delete(admin: &Admin, words: &[String], lenient: b
             }
         }
     }
+    let mut seen = std::collections::BTreeSet::new();
+    found.retain(|name| seen.insert(name.clone()));
     Ok(found)
 }
 

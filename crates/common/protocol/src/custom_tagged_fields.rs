@@ -83,3 +83,7 @@ pub const REQUEST_ID_TAG: u32 = 10_060;
 /// DescribeCluster request. The value in the response is a `bool` that says whether the topic `_thalweg_sql` exists,
 /// followed by the URL of the node's SQL server, if it runs one. A host of `0.0.0.0` or `[::]` means the broker's host.
 pub const SQL_SERVER_TAG: u32 = 10_070;
+
+/// The tag with which a client asks for a node's version, by setting it with an empty value in a DescribeCluster
+/// request. The value in the response is the Thalweg version as UTF-8, such as `0.1.0`.
+pub const NODE_VERSION_TAG: u32 = 10_071;

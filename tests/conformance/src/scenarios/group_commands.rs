@@ -61,7 +61,11 @@ fn check_active_group(
     let listed = cli.run_for_stdout(&["group", "list", "--state", "stable", "--output", "json"])?;
     ensure_contains(
         &listed,
-        &[&format!("\"group\":\"{group}\",\"type\":\"{}", listed_type(&listed, group_type)), "Stable"],
+        &[
+            &format!("\"group\":\"{group}\",\"type\":\"{}", listed_type(&listed, group_type)),
+            "Stable",
+            "\"members\":1,\"lag\":0,",
+        ],
     )?;
     ensure(!cli.run_for_stdout(&["group", "list", "--state", "empty"])?.contains(group), || {
         "a group with a member is listed as empty".to_owned()

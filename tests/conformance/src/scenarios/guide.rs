@@ -2,7 +2,9 @@
 //! sample programs in every language for which a client is installed.
 
 mod cluster;
+pub(super) mod engines;
 mod queries;
+pub(super) mod security;
 
 use super::cli_commands::thalweg_binary;
 use conformance::error::{ErrorContext, TestError, ensure, fail};
@@ -18,16 +20,19 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The guide's pages in reading order. Each page relies on the cluster state that the earlier pages created.
-const GUIDE_PAGES: [&str; 17] = [
+const GUIDE_PAGES: [&str; 20] = [
     "start.md",
     "quickstart.md",
     "sql.md",
     "clients.md",
     "schemas.md",
+    "records.md",
     "http.md",
     "shares.md",
     "configure.md",
     "acls.md",
+    "topic-policy.md",
+    "command-line.md",
     "service.md",
     "monitor.md",
     "disk-full.md",
@@ -41,11 +46,14 @@ const GUIDE_PAGES: [&str; 17] = [
 /// pages work.
 pub(super) const AUTHORIZER_CONFIGS: [&str; 2] =
     ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:ANONYMOUS"];
-/// The guide's security page. Its commands run against a separate node, which is started by the page's code block of
-/// type `sh node`.
+/// The guide's security page, whose commands run against the cluster that it sets up.
 const SECURITY_PAGE: &str = "security.md";
 /// The guide's cluster page, whose commands are written for three machines.
 const CLUSTER_PAGE: &str = "cluster.md";
+/// The guide's Kubernetes page, whose commands `cargo xtask kubernetes` runs.
+const KUBERNETES_PAGE: &str = "kubernetes.md";
+/// The guide's page whose commands need a container engine. `cargo xtask containers` runs them.
+const CONTAINER_PAGE: &str = "docker-compose.md";
 /// The code block types in the guide whose commands need a machine of their own. `cargo xtask package --try` runs these
 /// blocks on a fresh Debian system.
 const DEDICATED_HOST_BLOCK_TYPES: [&str; 3] = ["sh debian", "sh upgrade", "sh source"];
@@ -71,6 +79,7 @@ pub(super) fn examples_run_verbatim(ctx: &ScenarioContext<'_>) -> Result<(), Tes
         return Err(TestError::Skipped("the guide only applies to Thalweg".to_owned()));
     }
     check_all_pages_covered()?;
+    engines::check_pages()?;
     let bin = ctx.path("bin");
     std::fs::create_dir(&bin).context(bin.display())?;
     let exe = std::path::absolute(thalweg_binary(ctx)?).context("resolving the binary's path")?;
@@ -108,47 +117,6 @@ pub(super) fn examples_run_verbatim(ctx: &ScenarioContext<'_>) -> Result<(), Tes
     cluster::run_cluster_page(&reader)
 }
 
-/// Runs the security page. Its node listens on the default port, which a test must not use, so the port is rewritten.
-pub(super) fn security_examples_run_verbatim(ctx: &ScenarioContext<'_>) -> Result<(), TestError> {
-    if ctx.harness.target == BrokerKind::Kafka {
-        return Err(TestError::Skipped("the guide only applies to Thalweg".to_owned()));
-    }
-    let bin = ctx.path("bin");
-    std::fs::create_dir(&bin).context(bin.display())?;
-    let exe = std::path::absolute(thalweg_binary(ctx)?).context("resolving the binary's path")?;
-    std::os::unix::fs::symlink(&exe, bin.join("thalweg")).context("thalweg")?;
-    let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default());
-    let port = ctx.reserve_port().to_string();
-    let (address, none) = (format!("localhost:{port}"), String::new);
-    let reader = GuideRunner {
-        ctx,
-        path,
-        address,
-        metrics: none(),
-        registry: none(),
-        proxy: none(),
-        sql: none(),
-        last_output: RefCell::default(),
-    };
-    let mut node = None;
-    for block in code_blocks(SECURITY_PAGE)? {
-        match block.info_string.as_str() {
-            "sh node" => node = Some(reader.spawn_shell(&block.text).map_err(|error| error.context(&block.location))?),
-            _ => reader.run_block(&block).map_err(|error| error.context(&block.location))?,
-        }
-        let dir = ctx.path("security");
-        for file in std::fs::read_dir(&dir).context(dir.display())?.flatten().map(|entry| entry.path()) {
-            let text = std::fs::read_to_string(&file).context(file.display())?;
-            if text.contains(":9092") {
-                std::fs::write(&file, text.replace(":9092", &format!(":{port}"))).context(file.display())?;
-            }
-        }
-    }
-    let node = node.ok_or_else(|| TestError::Failed(format!("{SECURITY_PAGE} starts no node")))?;
-    let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || format!("the node exited with {status}"))
-}
-
 /// Checks that no page with commands is left untested.
 fn check_all_pages_covered() -> Result<(), TestError> {
     let dir = workspace_root().join("docs/book");
@@ -162,6 +130,11 @@ fn check_all_pages_covered() -> Result<(), TestError> {
         if !GUIDE_PAGES.contains(&&*name)
             && name != SECURITY_PAGE
             && name != CLUSTER_PAGE
+            && name != KUBERNETES_PAGE
+            && name != CONTAINER_PAGE
+            && name != super::test_broker::PAGE
+            && name != super::kerberos::PAGE
+            && !engines::PAGES.contains(&&*name)
             && code_blocks(&name)?.iter().any(|block| block.info_string.starts_with("sh"))
         {
             others.insert(name);
@@ -224,6 +197,7 @@ impl GuideRunner<'_> {
 
     fn with_dir_and_env(&self, mut command: Command) -> Command {
         command.current_dir(&self.ctx.dir).env("PATH", &self.path).env("THALWEG_BOOTSTRAP", &self.address);
+        command.env("XDG_CONFIG_HOME", self.ctx.path("config"));
         command
     }
 
@@ -244,7 +218,9 @@ impl GuideRunner<'_> {
     /// Runs the guide's command that starts a node, using a free port, and then stops the node.
     fn start_and_stop_node(&self, text: &str) -> Result<(), TestError> {
         let text = text.trim().trim_start_matches("./");
-        let node = self.spawn_shell(&format!("{text} --listen 127.0.0.1:0"))?;
+        let free_port = if text.starts_with("thalweg dev") { "--free-ports" } else { "--listen 127.0.0.1:0" };
+        let node = self.spawn_shell(&format!("{text} {free_port}"))?;
+        self.last_output.replace(node.output_text());
         let status = node.terminate(CLIENT_DEADLINE)?;
         ensure(status.success(), || format!("the node exited with {status}"))
     }

@@ -15,7 +15,7 @@ const SETUP_COMMANDS: [&str; 10] = [
     "thalweg topic create rides orders load copy users test-1 -p 2 --if-not-exists",
     "thalweg config set --topic rides retention.ms=-1 --unset retention.bytes",
     "thalweg config set --topic users cleanup.policy=delete",
-    "seq 1 20 | thalweg produce rides",
+    "seq 1 20 | thalweg produce rides --raw",
     "seq 1 20 | thalweg produce load",
     "thalweg consume rides -g billing -n 1",
     "seq 1 20 | thalweg produce orders --transaction",
@@ -47,6 +47,8 @@ struct Shell {
     dir: PathBuf,
     path: String,
     address: String,
+    /// Whether to add `-o json` to the examples, and check that they print JSON.
+    is_json: bool,
 }
 
 impl Shell {
@@ -81,6 +83,15 @@ impl Shell {
 /// Runs every example from the commands' help text, in three groups: examples that need a running cluster, examples
 /// that read the stopped node's files, and examples that start a server.
 pub(super) fn help_examples_run(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    run_examples(context, false)
+}
+
+/// Runs the examples with `-o json`, and checks that each line on standard output is a JSON object, even after an error.
+pub(super) fn help_examples_print_json(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    run_examples(context, true)
+}
+
+fn run_examples(context: &ScenarioContext<'_>, is_json: bool) -> Result<(), TestError> {
     if context.harness.target == BrokerKind::Kafka {
         return Err(TestError::Skipped("the examples only apply to Thalweg".to_owned()));
     }
@@ -93,8 +104,9 @@ pub(super) fn help_examples_run(context: &ScenarioContext<'_>) -> Result<(), Tes
     let node = plan.start(context)?;
     let dir = exe.parent().unwrap_or(Path::new("/")).display().to_string();
     let path = format!("{dir}:{}", std::env::var("PATH").unwrap_or_default());
-    let shell = Shell { dir: context.dir.clone(), path, address: node.address.clone() };
-    let examples = shell.collect_help_examples("thalweg")?;
+    let shell = Shell { dir: context.dir.clone(), path, address: node.address.clone(), is_json };
+    let mut examples = shell.collect_help_examples("thalweg")?;
+    examples.retain(|example| !is_json || is_checked_for_json(example));
     ensure(examples.len() > 70, || format!("only {} examples were found", examples.len()))?;
     let is_of_files = |line: &str| line.starts_with("thalweg storage") || line.contains("server.properties");
     let (of_nodes, of_clients): (Vec<String>, Vec<String>) = examples.into_iter().partition(|line| starts_server(line));
@@ -121,6 +133,12 @@ pub(super) fn help_examples_run(context: &ScenarioContext<'_>) -> Result<(), Tes
     of_nodes.iter().try_for_each(|example| run_server_example(context, &shell, example))
 }
 
+/// Returns false for commands without JSON output, and for those that are too slow to run a second time.
+fn is_checked_for_json(example: &str) -> bool {
+    let skipped = ["completion", "man", "demo", "sql"].map(|command| format!("thalweg {command}"));
+    !starts_server(example) && !skipped.iter().any(|command| example.starts_with(command))
+}
+
 /// Returns whether an example is known to preserve everything that [`SETUP_COMMANDS`] creates.
 fn preserves_test_data(example: &str) -> bool {
     const SAFE_SUBCOMMANDS: [&str; 8] = ["list", "describe", "get", "cluster", "token", "user", "acl", "security"];
@@ -129,14 +147,14 @@ fn preserves_test_data(example: &str) -> bool {
 
 /// Returns whether an example runs until it is stopped.
 fn starts_server(example: &str) -> bool {
-    let commands = ["server", "schema-registry", "rest-proxy", "console", "sql-server"];
+    let commands = ["dev", "server", "schema-registry", "rest-proxy", "console", "sql-server"];
     commands.iter().any(|command| example.starts_with(&format!("thalweg {command}")))
 }
 
 fn run_example(shell: &Shell, example: &str) -> Result<(), TestError> {
     let mut line = example.to_owned();
     if example.contains("topic create") {
-        line = format!("thalweg topic delete rides orders users --if-exists && {line}");
+        line = format!("thalweg topic delete rides orders users --if-exists >&2 && {line}");
     }
     if example.starts_with("thalweg security init") {
         line = format!("rm -rf security && {line}");
@@ -146,7 +164,18 @@ fn run_example(shell: &Shell, example: &str) -> Result<(), TestError> {
         let id = ids.split("\"transactional_id\":\"").nth(1).and_then(|rest| rest.split('"').next());
         line = line.replace("payments", id.unwrap_or("no id"));
     }
+    // Leave examples unchanged if they choose a format, or if their output goes to a file or another program.
+    let ends_with_thalweg = line.rsplit(" | ").next().is_some_and(|last| last.contains("thalweg "));
+    let has_own_output = [" -o ", " --format ", " -f ", " > "].iter().any(|option| line.contains(option));
+    let adds_json = shell.is_json && ends_with_thalweg && !has_own_output;
+    if adds_json {
+        line.push_str(" -o json");
+    }
     let output = run_unchecked(&mut shell.build_command(&line), CLIENT_DEADLINE)?;
+    let is_object = |line: &str| serde_json::from_str::<serde_json::Value>(line).is_ok_and(|value| value.is_object());
+    ensure(!adds_json || output.stdout_text().lines().all(is_object), || {
+        format!("`{line}` does not print JSON lines: {}", last_lines(&output.stdout_text()))
+    })?;
     let expected_error =
         EXPECTED_FAILURES.iter().find(|(failing, _)| *failing == example).map(|(_, expected_error)| *expected_error);
     match (output.status.success(), expected_error) {
@@ -180,9 +209,11 @@ fn run_server_example(context: &ScenarioContext<'_>, shell: &Shell, example: &st
     const PORTS: [&str; 5] = [":9092", ":8080", ":8081", ":8082", ":8088"];
     let line =
         PORTS.iter().fold(example.to_owned(), |line, port| line.replace(port, &format!(":{}", context.reserve_port())));
-    let line = format!("exec {line}");
+    let needs_ports = example.starts_with("thalweg dev") && !example.contains("--free-ports");
+    let line = format!("exec {line}{}", if needs_ports { " --free-ports" } else { "" });
     let node = ChildProcess::start(&mut shell.build_command(&line), &context.path("example.log"))?;
-    node.await_line(CLIENT_DEADLINE, |line| line.starts_with("ready ").then_some(())).context(example)?;
+    let is_ready = |line: &str| line.starts_with("ready ") || line.starts_with(r#"{"bootstrap_servers":"#);
+    node.await_line(CLIENT_DEADLINE, |line| is_ready(line).then_some(())).context(example)?;
     let status = node.terminate(CLIENT_DEADLINE)?;
     ensure(status.success(), || format!("`{example}` exited with {status}"))
 }

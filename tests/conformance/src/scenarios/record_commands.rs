@@ -81,7 +81,7 @@ fn check_start_positions(context: &ScenarioContext<'_>, cli: &Cli) -> Result<(),
     let described = cli.run_for_stdout(&["topic", "describe", "days", "-o", "json"])?;
     ensure_contains(&described, &["\"start\":4,\"end\":10,\"bytes\":", "\"records_per_second\":0.0"])?;
     ensure_contains(&cli.run_for_stdout(&["topic", "describe", "days"])?, &["6 offsets", "records/s", "SIZE"])?;
-    cli.run_for_stdout(&["topic", "delete", "da.*"])?;
+    cli.run_for_stdout(&["topic", "delete", "da.*", "--yes"])?;
     cli.expect_failure(&["topic", "describe", "days"])
 }
 
@@ -168,7 +168,7 @@ pub(super) fn check_read_only_commands(cli: &Cli) -> Result<(), TestError> {
     for (words, right) in [
         (&["topic", "--list"][..], "`thalweg topic list`"),
         (&["kafka-topics.sh", "--list"], "`thalweg topic`"),
-        (&["topic", "list", "-X", "prod"], "prod=HOST:PORT"),
+        (&["topic", "list", "-X", "prod"], "thalweg profile create prod"),
     ] {
         cli.expect_failure(words)?;
         ensure_contains(&run_unchecked(&mut cli.build_command(words), CLIENT_DEADLINE)?.stderr, &[right])?;

@@ -6,7 +6,7 @@ pub(super) const TOOL_EQUIVALENTS: &[(&str, &str)] = &[
     ("kafka-broker-api-versions", "`thalweg cluster api-versions`"),
     ("kafka-client-metrics", "`thalweg config set --client-metrics NAME`"),
     ("kafka-cluster", "`thalweg cluster describe`"),
-    ("kafka-configs", "`thalweg config`"),
+    ("kafka-configs", "`thalweg config` and `thalweg user`"),
     ("kafka-console-consumer", "`thalweg consume`"),
     ("kafka-console-producer", "`thalweg produce`"),
     ("kafka-console-share-consumer", "`thalweg consume TOPIC --share GROUP`"),
@@ -51,6 +51,9 @@ pub(super) fn tool_equivalent(word: &str) -> Option<&'static str> {
 const COMMAND_CONFIG_HINT: &str = "put TLS and authentication settings in a file and pass --command-config FILE; other settings have their own \
      options";
 const TOPIC_PATTERN_HINT: &str = "pass the pattern in place of the topic name: `thalweg consume 'rides.*'`";
+const DECODE_HINT: &str =
+    "omit this option: records with a schema are decoded by default, and --raw prints the stored bytes";
+const SCHEMA_HINT: &str = "the topic's latest schema is used by default; select another with --value-schema or --key-schema SUBJECT[:VERSION]";
 const ZOOKEEPER_HINT: &str =
     "ZooKeeper was removed in Kafka 4.0; specify a broker instead: `thalweg topic list --bootstrap HOST:PORT`";
 const GROUP_DESCRIBE_HINT: &str = "`thalweg group describe` shows members, offsets and state together";
@@ -68,8 +71,6 @@ pub(super) const ARGUMENT_HINTS: &[(&str, &str, &str)] = &[
     ("", "-Q", "`thalweg topic offsets TOPIC --at TIME` looks up offsets"),
     ("", "-G", "`thalweg consume TOPIC --group NAME` reads as a member of a group"),
     ("", "user", ACL_HINT),
-    ("", "profile", "named clusters are defined in ~/.config/thalweg/clusters: `thalweg topic list --cluster NAME`"),
-    ("", "debug", "`thalweg doctor` diagnoses problems"),
     ("", "start", "`thalweg server` runs a node"),
     ("", "list", "`thalweg topic list`, `thalweg group list` or `thalweg transaction list`"),
     ("topic", "consume", "`thalweg consume TOPIC` reads records"),
@@ -85,19 +86,21 @@ pub(super) const ARGUMENT_HINTS: &[(&str, &str, &str)] = &[
         "--offset-json-file",
         "no JSON file is needed; use `thalweg topic trim TOPIC --partition N --before OFFSET`",
     ),
+    ("consume", "-C", "omit this option"),
+    ("consume", "-d", DECODE_HINT),
+    ("consume", "--decode", DECODE_HINT),
+    ("consume", "-s", DECODE_HINT),
+    ("consume", "--use-schema-registry", DECODE_HINT),
+    ("consume", "-D", "`thalweg consume TOPIC --format %s,` ends each record with a comma"),
+    ("consume", "-O", "`thalweg consume TOPIC --format %o:%s\\n` prints offsets"),
+    ("consume", "-Z", "`thalweg consume TOPIC --output json` shows null keys and values"),
+    ("consume", "-q", "omit this option: only records are printed to standard output"),
+    ("consume", "-u", "omit this option: with --follow, each record is printed as it arrives"),
     (
         "consume",
-        "--output end",
-        "-o sets the output format; use `thalweg consume TOPIC --from end` to set the start position",
+        "-r",
+        "for rpk's regular expression, use `thalweg consume 'rides.*'`; for kcat's registry, use --schema-registry URL",
     ),
-    ("consume", "--output beginning", "-o sets the output format; consuming starts at the beginning by default"),
-    ("consume", "--output start", "-o sets the output format; consuming starts at the beginning by default"),
-    ("consume", "-c", "`thalweg consume TOPIC --count 5` stops after five records"),
-    ("consume", "-e", "omit this option: consuming stops at the end unless you pass --follow"),
-    ("consume", "-G", "`thalweg consume TOPIC --group NAME`"),
-    ("consume", "-J", "`thalweg consume TOPIC --output json`"),
-    ("consume", "-K", "`thalweg consume TOPIC --print-key --key-separator :`"),
-    ("consume", "-r", TOPIC_PATTERN_HINT),
     ("consume", "--regex", TOPIC_PATTERN_HINT),
     ("consume", "--include", TOPIC_PATTERN_HINT),
     ("consume", "--whitelist", TOPIC_PATTERN_HINT),
@@ -108,11 +111,24 @@ pub(super) const ARGUMENT_HINTS: &[(&str, &str, &str)] = &[
         "--formatter",
         "`thalweg consume TOPIC --format '%t %k %s\\n'`; `thalweg storage dump` decodes Kafka's own records",
     ),
-    ("consume", "--timeout-ms", "give the timeout in seconds: `thalweg consume TOPIC --timeout 5`"),
+    ("consume", "--timeout-ms", "`thalweg consume TOPIC --timeout 500ms`"),
     ("consume", "--consumer-property", COMMAND_CONFIG_HINT),
     ("consume", "--command-property", COMMAND_CONFIG_HINT),
-    ("produce", "-K", KEY_SEPARATOR_HINT),
-    ("produce", "-l", "omit this option: every line is a record"),
+    ("produce", "-P", "omit this option"),
+    (
+        "produce",
+        "-t",
+        "kcat sends a file as one record: use `thalweg produce TOPIC FILE --input whole` for that, or \
+         `thalweg produce TOPIC FILE` for one record per line",
+    ),
+    ("produce", "-l", "`thalweg produce TOPIC FILE` sends each line of the file as a record"),
+    ("produce", "-f", KEY_SEPARATOR_HINT),
+    ("produce", "--format", KEY_SEPARATOR_HINT),
+    ("produce", "-D", "records end at a line break; for other data, use --input json or --input whole"),
+    ("produce", "-c", "limit the input instead, for example with head -n"),
+    ("produce", "-1", "omit --partition to select partitions automatically"),
+    ("produce", "--schema-id", SCHEMA_HINT),
+    ("produce", "--schema-key-id", SCHEMA_HINT),
     ("produce", "--property", KEY_SEPARATOR_HINT),
     ("produce", "--reader-property", KEY_SEPARATOR_HINT),
     ("produce", "--request-required-acks", "`thalweg produce TOPIC --acks all`"),

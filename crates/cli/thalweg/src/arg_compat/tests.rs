@@ -31,6 +31,11 @@ fn equivalent_arguments_are_translated() {
         ("thalweg -X prod consume -t rides -n 3", "thalweg consume rides -X prod -n 3"),
         ("thalweg consume --topic rides --from-beginning", "thalweg consume rides --from earliest"),
         ("thalweg produce out.txt --topic rides", "thalweg produce rides out.txt"),
+        ("thalweg produce -t rides -k a -Z", "thalweg produce rides -k a -Z"),
+        ("thalweg consume -t rides -o -5 -e -J", "thalweg consume rides --from=-5 --until=end --output=json"),
+        ("thalweg consume rides -e -o s@1 -o e@2", "thalweg consume rides --from=s@1 --until=@2"),
+        ("thalweg consume rides -o 2:5 -o json", "thalweg consume rides --from=2 --until=5 -o json"),
+        ("thalweg consume rides -o :end", "thalweg consume rides --until=end"),
         ("thalweg group describe --group billing", "thalweg group describe billing"),
         // An option is not translated if the command really has an option with that name.
         ("thalweg config get --topic rides", "thalweg config get --topic rides"),
@@ -80,7 +85,10 @@ fn known_mistakes_produce_a_hint() {
         ("thalweg group --describe --group billing", "`thalweg group describe`"),
         ("thalweg topic consume rides", "`thalweg consume TOPIC`"),
         ("thalweg -C -t rides", "`thalweg consume TOPIC`"),
-        ("thalweg consume -t rides -o end", "--from end"),
+        ("thalweg consume rides --decode", "--raw"),
+        ("thalweg produce -t rides photo.png", "--input whole"),
+        ("thalweg produce -Z photo.png -t rides", "--input whole"),
+        ("thalweg produce rides -p -1", "omit --partition"),
         ("thalweg consume rides --property print.key=true", "--print-key"),
         ("thalweg config get --entity-type topics --entity-name rides", "--topic NAME"),
     ] {
@@ -185,4 +193,29 @@ fn every_command_has_valid_examples() {
         examples.into_iter().for_each(check_command);
     }
     check_examples(&Args::command(), "thalweg");
+}
+
+/// Checks that every command has `--output json`. The scenario `help_examples_print_json` checks what they print.
+#[test]
+fn every_command_has_json_output() {
+    const EXEMPT: [(&str, &str); 5] = [
+        ("thalweg server", "runs until it is stopped, and has --log-format json"),
+        ("thalweg services", "is a child process of a node"),
+        ("thalweg demo", "is a narrated tour"),
+        ("thalweg completion", "prints a shell script"),
+        ("thalweg man", "prints man pages"),
+    ];
+    fn without_json(command: &clap::Command, path: &str) -> Vec<String> {
+        let is_json = |arg: &clap::Arg| {
+            (arg.get_long(), arg.get_short()) == (Some("output"), Some('o'))
+                && arg.get_possible_values().iter().any(|value| value.get_name() == "json")
+        };
+        let subcommands = command.get_subcommands();
+        match command.has_subcommands() {
+            true => subcommands.flat_map(|sub| without_json(sub, &format!("{path} {}", sub.get_name()))).collect(),
+            false if command.get_arguments().any(is_json) => Vec::new(),
+            false => vec![path.to_owned()],
+        }
+    }
+    assert_eq!(without_json(&Args::command(), "thalweg"), EXEMPT.map(|(command, _)| command));
 }

@@ -5,6 +5,7 @@ mod roles;
 
 use authorizer::{Acl, AclFilter, Operation, PatternFilter, PatternType, Permission, ResourceType};
 use clap::{Args, Subcommand};
+use cli_common::confirm::ConfirmArgs;
 use cli_common::examples;
 use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure};
@@ -40,10 +41,10 @@ pub(crate) enum AclCommand {
     /// Deny operations to a user; a deny ACL overrides any allow ACL
     #[command(after_help = examples!("thalweg acl deny alice write --topic orders"))]
     Deny(AclChangeArgs),
-    /// Remove allow or deny ACLs
+    /// Remove allow or deny ACLs; asks for confirmation if no resource is given
     #[command(aliases = ["delete", "rm", "revoke"], after_help = examples!(
         "thalweg acl remove alice consume --topic rides --group billing",
-        "thalweg acl remove alice",
+        "thalweg acl remove alice --yes",
     ))]
     Remove {
         /// The user, or `*` for ACLs that apply to all users
@@ -53,6 +54,8 @@ pub(crate) enum AclCommand {
         operations: Vec<PermissionArg>,
         #[command(flatten)]
         resources: ResourceArgs,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
         #[command(flatten)]
         connection: ConnectionArgs,
     },
@@ -155,8 +158,8 @@ pub(crate) async fn run(command: AclCommand) -> Result<(), Failure> {
         }
         AclCommand::Allow(change) => add_acls(&admin, change, Permission::Allow).await,
         AclCommand::Deny(change) => add_acls(&admin, change, Permission::Deny).await,
-        AclCommand::Remove { user, operations: permission_args, resources, .. } => {
-            remove_acls(&admin, &to_principal(&user), &permission_args, &resources.resources(), format).await
+        AclCommand::Remove { user, operations: permission_args, resources, confirm, .. } => {
+            remove_acls(&admin, &to_principal(&user), &permission_args, &resources.resources(), confirm, format).await
         }
         AclCommand::Why { user, operation: permission_args, resources, host, .. } => {
             explain::explain_authorization(
@@ -217,6 +220,7 @@ async fn remove_acls(
     principal: &str,
     permission_args: &[PermissionArg],
     resources: &[AclResourcePattern],
+    confirm: ConfirmArgs,
     format: OutputFormat,
 ) -> Result<(), Failure> {
     let of_user = AclFilter { principal: Some(principal.into()), ..AclFilter::MATCH_ALL };
@@ -241,6 +245,13 @@ async fn remove_acls(
             }
         }
     }
+    if resources.is_empty() {
+        let mut matching = admin.acls(&of_user).await?;
+        matching.retain(|acl| filters.iter().any(|filter| filter.matches(acl)));
+        confirm.ask("remove", "ACL", &matching.iter().map(Acl::to_string).collect::<Vec<_>>())?;
+        // Remove only the ACLs that were confirmed, and none that were added in the meantime.
+        filters = matching.into_iter().map(exact_filter).collect();
+    }
     let mut removed = Vec::new();
     for filter in filters {
         removed.extend(admin.delete_acls(&filter).await?);
@@ -252,6 +263,18 @@ async fn remove_acls(
             Ok(())
         }
         OutputFormat::Text => removed.iter().try_for_each(|acl| output::print_line(format_args!("removed: {acl}"))),
+    }
+}
+
+fn exact_filter(acl: Acl) -> AclFilter {
+    AclFilter {
+        resource_type: Some(acl.resource_type),
+        name: Some(acl.name),
+        pattern: PatternFilter::Exact(acl.pattern),
+        principal: Some(acl.principal),
+        host: Some(acl.host),
+        operation: Some(acl.operation),
+        permission: Some(acl.permission),
     }
 }
 

@@ -1,31 +1,42 @@
 //! Command-line argument types. The commands are implemented in `cmd`.
 
+use crate::cmd::dev::DevArgs;
 use crate::cmd::server::ServerArgs;
-use clap::{Args as _, FromArgMatches, Parser, Subcommand};
+use clap::{Parser, Subcommand};
 use cli_common::examples;
 use std::ffi::OsString;
 
 /// A Kafka-compatible distributed log: the node and its tools.
 #[derive(Parser)]
 #[command(name = "thalweg", version, max_term_width = 100, propagate_version = true)]
+#[command(styles = cli_common::style::HELP_STYLES)]
 pub(crate) struct Args {
     #[command(subcommand)]
     pub(crate) command: Command,
 }
 
 impl Args {
-    /// Parses a `thalweg server` command line without building clap's definitions of the other subcommands, because
-    /// building them would take a sixth of the node's startup time. Returns `None` for any other command, a help
-    /// request or invalid arguments.
+    /// Parses a `thalweg server` or `thalweg dev` command line without building clap's definitions of the other
+    /// subcommands, because building them would take a sixth of the node's startup time. Returns `None` for any other
+    /// command, a help request or invalid arguments.
     pub(crate) fn parse_server_args(words: &[OsString]) -> Option<Args> {
-        let words = words.get(1..).filter(|words| words.first().is_some_and(|word| word == "server"))?;
-        let matches = ServerArgs::augment_args(clap::Command::new("server")).try_get_matches_from(words).ok()?;
-        Some(Args { command: Command::Server(ServerArgs::from_arg_matches(&matches).ok()?) })
+        fn parse<T: clap::Args>(name: &'static str, words: &[OsString]) -> Option<T> {
+            T::from_arg_matches(&T::augment_args(clap::Command::new(name)).try_get_matches_from(words).ok()?).ok()
+        }
+        let words = words.get(1..)?;
+        let command = match words.first()?.to_str()? {
+            "server" => Command::Server(parse("server", words)?),
+            "dev" => Command::Dev(parse("dev", words)?),
+            _ => return None,
+        };
+        Some(Args { command })
     }
 }
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
+    /// Run a local cluster with the console, schema registry, REST proxy and SQL, for development and tests
+    Dev(DevArgs),
     /// Run a node: broker and controller
     Server(ServerArgs),
     /// Create, list, describe, alter, trim and delete topics
@@ -48,6 +59,9 @@ pub(crate) enum Command {
     /// List and describe transactions, and abort hanging ones
     #[command(subcommand, visible_alias = "txn", alias = "transactions")]
     Transaction(crate::cmd::transaction::TransactionCommand),
+    /// Create, list and delete users, and change their passwords
+    #[command(subcommand, visible_alias = "users")]
+    User(crate::cmd::user::UserCommand),
     /// Manage ACLs and explain authorization decisions
     #[command(subcommand, visible_alias = "acls")]
     Acl(crate::cmd::acl::AclCommand),
@@ -62,7 +76,7 @@ pub(crate) enum Command {
     Cluster(crate::cmd::cluster::ClusterCommand),
     /// Migrate a running Apache Kafka cluster node by node, or roll back
     Migrate(crate::cmd::migration::MigrationArgs),
-    /// Create certificates for a cluster's nodes and users
+    /// Set up a secure cluster, and issue certificates
     #[command(subcommand)]
     Security(crate::cmd::security::SecurityCommand),
     /// Format, inspect and check log directories on this machine
@@ -81,11 +95,22 @@ pub(crate) enum Command {
     /// Run the schema registry, REST proxy and console as a child process of a node
     #[command(hide = true)]
     Services(cli_common::options::LogOptions),
+    /// Run a step of the Helm chart inside a pod
+    #[command(subcommand, hide = true)]
+    Kubernetes(crate::cmd::kubernetes::KubernetesCommand),
     /// Measure a cluster's throughput and latency
     #[command(subcommand, alias = "perf")]
     Bench(crate::cmd::bench::BenchCommand),
     /// Diagnose problems with a cluster and this machine, and suggest fixes
     Doctor(crate::cmd::doctor::DoctorArgs),
+    /// Collect information for a bug report
+    #[command(subcommand)]
+    Debug(crate::cmd::debug::DebugCommand),
+    /// Save and select the connection settings of clusters
+    #[command(subcommand, visible_alias = "profiles")]
+    Profile(crate::cmd::profile::ProfileCommand),
+    /// Show the versions of this executable and of the cluster
+    Version(crate::cmd::version::VersionArgs),
     /// Produce a million ride events, read them back and verify each one
     #[command(after_help = examples!("thalweg demo --once --records 10000"))]
     Demo(crate::cmd::demo::DemoArgs),

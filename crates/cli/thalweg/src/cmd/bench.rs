@@ -20,6 +20,9 @@ use tokio::time::Duration;
 /// Default `batch.size` of Kafka's producer.
 const BATCH_BYTES: usize = 16 * 1024;
 
+/// The largest record value, which is allocated before the measurement.
+const MAX_RECORD_BYTES: usize = 256 << 20;
+
 #[derive(Subcommand)]
 pub(crate) enum BenchCommand {
     /// Produce records at full speed or at a fixed rate
@@ -33,8 +36,8 @@ pub(crate) enum BenchCommand {
         /// Number of records
         #[arg(long, short = 'n', alias = "num-records", default_value_t = 1_000_000)]
         records: u64,
-        /// Size of each record value in bytes (letters, different in each record)
-        #[arg(long, short, alias = "record-size", default_value_t = 1024, value_name = "BYTES")]
+        /// Size of each record value, such as 100 or 1KiB (letters, different in each record)
+        #[arg(long, short, alias = "record-size", default_value_t = 1024, value_name = "SIZE", value_parser = parse_record_size)]
         size: usize,
         /// Records per second [default: unlimited]
         #[arg(long, short, alias = "throughput", value_parser = clap::value_parser!(u64).range(1..))]
@@ -63,12 +66,17 @@ pub(crate) enum BenchCommand {
         /// Number of records
         #[arg(long, short = 'n', alias = "num-records", default_value_t = 10_000)]
         records: u64,
-        /// Size of each record value in bytes
-        #[arg(long, short, alias = "record-size", default_value_t = 1024, value_name = "BYTES")]
+        /// Size of each record value, such as 100 or 1KiB
+        #[arg(long, short, alias = "record-size", default_value_t = 1024, value_name = "SIZE", value_parser = parse_record_size)]
         size: usize,
         #[command(flatten)]
         connection: ConnectionArgs,
     },
+}
+
+fn parse_record_size(text: &str) -> Result<usize, String> {
+    let size = cli_common::units::parse_size(text)?;
+    if size <= MAX_RECORD_BYTES { Ok(size) } else { Err("a record can be at most 256MiB".to_owned()) }
 }
 
 impl BenchCommand {

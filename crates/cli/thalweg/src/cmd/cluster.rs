@@ -209,7 +209,7 @@ pub(crate) async fn run(command: ClusterCommand) -> Result<(), Failure> {
         }
         ClusterCommand::Moves { cancel, .. } => reassignment::list_or_cancel(&admin, cancel, format).await,
         ClusterCommand::Elect { topic, partition, unclean, .. } => {
-            reassignment::elect_leaders(&admin, topic, partition, unclean).await
+            reassignment::elect_leaders(&admin, topic, partition, unclean, format).await
         }
         ClusterCommand::LogDirs { broker, replicas, .. } => inspect::log_dirs(&admin, &broker, replicas, format).await,
         ClusterCommand::Quorum { .. } => inspect::print_quorum_status(&admin, format).await,

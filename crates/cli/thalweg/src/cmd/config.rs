@@ -3,8 +3,9 @@
 use crate::cmd::unimplemented_configs;
 use clap::{Args, Subcommand};
 use cli_common::examples;
-use cli_common::options::{ConnectionArgs, OutputFormat, parse_name_value};
+use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure};
+use cli_common::units::{annotate_config_value, parse_config};
 use client::{Admin, ConfigResource};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -30,17 +31,17 @@ pub(crate) enum ConfigCommand {
     },
     /// Change configs
     #[command(alias = "alter", after_help = examples!(
-        "thalweg config set --topic rides retention.ms=86400000",
+        "thalweg config set --topic rides retention.ms=7d retention.bytes=10GiB",
         "thalweg config set --topic rides --unset retention.ms",
-        "thalweg config set --broker default log.retention.ms=86400000",
+        "thalweg config set --broker default log.retention.ms=1d",
         "thalweg config set --broker-loggers 1 thalweg_server=debug",
         "thalweg config set --client-metrics all metrics=org.apache.kafka.consumer. interval.ms=10000",
     ))]
     Set {
         #[command(flatten)]
         resource: ConfigResourceArgs,
-        /// Configs and their values
-        #[arg(value_name = "NAME=VALUE", value_parser = parse_name_value)]
+        /// Configs and their values; durations and sizes take units, such as 7d and 10GiB
+        #[arg(value_name = "NAME=VALUE", value_parser = parse_config)]
         set: Vec<(String, String)>,
         /// Reset a config to its default; may be repeated
         #[arg(long, value_name = "NAME")]
@@ -185,7 +186,7 @@ async fn print_configs(
         .iter()
         .map(|entry| {
             let value = if entry.sensitive { "(hidden)" } else { entry.value.as_deref().unwrap_or("(not set)") };
-            vec![entry.name.clone(), value.to_owned(), entry.source.name().to_owned()]
+            vec![entry.name.clone(), annotate_config_value(&entry.name, value), entry.source.name().to_owned()]
         })
         .collect();
     output::print_table(&["NAME", "VALUE", "SOURCE"], &rows)

@@ -9,6 +9,8 @@ use clap::Args;
 use cli_common::examples;
 use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure, format_bytes};
+use cli_common::progress::Progress;
+use cli_common::style::Style;
 use cli_common::time::now_ms;
 use client::{Admin, Client, HealthFinding, HealthSeverity};
 use serde_json::json;
@@ -60,6 +62,7 @@ impl Finding {
 
 /// Runs all checks. Fails if any finds an error; warnings alone do not fail the command.
 pub(crate) async fn run(command: DoctorArgs) -> Result<(), Failure> {
+    let progress = Progress::spinner("checking");
     let mut findings = machine::check_machine(command.config.as_deref())?;
     findings.extend(object_store::check_from_this_machine(command.config.as_deref()).await?);
     let bootstrap = command.connection.bootstrap_servers()?;
@@ -79,6 +82,7 @@ pub(crate) async fn run(command: DoctorArgs) -> Result<(), Failure> {
         }
         Err(failure) => return Err(failure),
     }
+    drop(progress);
     print_findings(&findings, command.connection.output)
 }
 
@@ -176,7 +180,10 @@ fn nearly_full_disk_finding(subject: String, free: u64, total: u64) -> Finding {
 fn print_findings(findings: &[Finding], format: OutputFormat) -> Result<(), Failure> {
     let errors = findings.iter().filter(|finding| finding.severity == FindingSeverity::Error).count();
     for Finding { severity, subject, cause, fix } in findings {
-        let severity = if *severity == FindingSeverity::Error { "error" } else { "warning" };
+        let (severity, style) = match severity {
+            FindingSeverity::Error => ("error", Style::Bad),
+            FindingSeverity::Warning => ("warning", Style::Warning),
+        };
         match format {
             OutputFormat::Json => {
                 output::print_json_line(
@@ -185,7 +192,8 @@ fn print_findings(findings: &[Finding], format: OutputFormat) -> Result<(), Fail
             }
             OutputFormat::Text => {
                 output::print_line(format_args!(
-                    "{severity}: {}: {}",
+                    "{} {}: {}",
+                    style.stdout(format_args!("{severity}:")),
                     output::sanitize_for_terminal(subject),
                     output::sanitize_for_terminal(cause)
                 ))?;

@@ -2,10 +2,14 @@
 
 mod describe;
 mod lag;
+mod list;
 mod rebalance_history;
 mod reset;
 
+use crate::broker_queries::BrokerQueries;
+use crate::names;
 use clap::Subcommand;
+use cli_common::confirm::ConfirmArgs;
 use cli_common::examples;
 use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure};
@@ -17,8 +21,8 @@ const NO_GROUPS_MESSAGE: &str = "no groups yet; create one with `thalweg consume
 
 #[derive(Subcommand)]
 pub(crate) enum GroupCommand {
-    /// List groups
-    #[command(alias = "ls", after_help = examples!("thalweg group list", "thalweg group list --state stable,empty"))]
+    /// List groups with their type, state, members and lag
+    #[command(alias = "ls", after_help = examples!("thalweg group list", "thalweg group list --state stable,empty --names"))]
     List {
         /// Only groups in these states, such as stable or empty; may be repeated
         #[arg(long, alias = "states", value_name = "STATE", value_delimiter = ',', value_parser = parse_group_state)]
@@ -26,6 +30,9 @@ pub(crate) enum GroupCommand {
         /// Only groups of these types, such as classic or consumer; may be repeated
         #[arg(long = "type", value_name = "TYPE", value_delimiter = ',', value_parser = group_type)]
         types: Vec<String>,
+        /// Print only the names, one per line
+        #[arg(long)]
+        names: bool,
         #[command(flatten)]
         connection: ConnectionArgs,
     },
@@ -70,7 +77,10 @@ pub(crate) enum GroupCommand {
         connection: ConnectionArgs,
     },
     /// Delete groups that have no members, and their offsets
-    #[command(aliases = ["rm", "remove"], after_help = examples!("thalweg group delete billing --if-exists"))]
+    #[command(aliases = ["rm", "remove"], after_help = examples!(
+        "thalweg group delete billing --if-exists",
+        "thalweg group delete --regex 'bill.*' --yes",
+    ))]
     Delete {
         /// Group names
         #[arg(required = true)]
@@ -78,6 +88,11 @@ pub(crate) enum GroupCommand {
         /// Succeed even if a group does not exist
         #[arg(long)]
         if_exists: bool,
+        /// Treat the names as regular expressions, such as 'test-.*', and ask for confirmation
+        #[arg(long, short)]
+        regex: bool,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
         #[command(flatten)]
         connection: ConnectionArgs,
     },
@@ -120,35 +135,43 @@ pub(crate) async fn run(command: GroupCommand) -> Result<(), Failure> {
     let format = command.connection().output;
     let admin = Admin::new(command.connection().connect().await?);
     match command {
-        GroupCommand::List { state, types, .. } => list_groups(&admin, &state, &types, format).await,
+        GroupCommand::List { state, types, names: true, .. } => {
+            admin.list_groups(&state, &types).await?.iter().try_for_each(|group| {
+                output::print_result(format, json!({"group": group.id}), output::sanitize_for_terminal(&group.id))
+            })
+        }
+        GroupCommand::List { state, types, connection, .. } => {
+            list::run(&BrokerQueries::new(admin.client(), connection.explicit_timeout()), &state, &types, format).await
+        }
         GroupCommand::Describe { group, why: reason, .. } => describe::run(&admin, &group, reason, format).await,
         GroupCommand::Lag(args) => lag::run(&admin, &args, format).await,
         GroupCommand::ResetOffsets(reset) => reset::run(&admin, &reset, format).await,
         GroupCommand::DeleteOffsets { group, topic, .. } => delete_offsets(&admin, &group, &topic, format).await,
+        GroupCommand::Delete { group, if_exists, regex: true, confirm, .. } => {
+            let groups = groups_matching(&admin, &group, if_exists).await?;
+            confirm.ask("delete", "group", &groups)?;
+            delete_groups(&admin, &groups, if_exists, format).await
+        }
         GroupCommand::Delete { group, if_exists, .. } => delete_groups(&admin, &group, if_exists, format).await,
     }
 }
 
-async fn list_groups(admin: &Admin, states: &[String], types: &[String], format: OutputFormat) -> Result<(), Failure> {
-    let groups = admin.list_groups(states, types).await?;
-    if format == OutputFormat::Json {
-        return groups.iter().try_for_each(|group| {
-            output::print_json_line(&json!({
-                "group": group.id, "type": group.group_type, "protocol": group.protocol_type, "state": group.state,
-            }))
-        });
+/// Returns the sorted names of the groups that match any of `patterns`. A pattern that matches no group is an error
+/// unless `lenient` is true.
+async fn groups_matching(admin: &Admin, patterns: &[String], lenient: bool) -> Result<Vec<String>, Failure> {
+    let all = admin.list_groups(&[], &[]).await?;
+    let mut found = std::collections::BTreeSet::new();
+    for word in patterns {
+        let shown = word.escape_debug();
+        let pattern = names::parse_pattern(word);
+        let pattern = pattern.map_err(|_| Failure::msg(format!("`{shown}` is not a valid regular expression")))?;
+        let mut matching = all.iter().map(|group| &group.id).filter(|id| pattern.is_match(id)).peekable();
+        if matching.peek().is_none() && !lenient {
+            return Err(Failure::msg(format!("no group matches the regular expression `{shown}`")));
+        }
+        found.extend(matching.cloned());
     }
-    if groups.is_empty() {
-        let is_filtered = !states.is_empty() || !types.is_empty();
-        output::print_empty_notice(format, if is_filtered { "no matching groups" } else { NO_GROUPS_MESSAGE });
-        return Ok(());
-    }
-    let known = |text: &str| if text.is_empty() { "-".to_owned() } else { text.to_owned() };
-    let rows: Vec<Vec<String>> = groups
-        .iter()
-        .map(|group| vec![group.id.clone(), known(&group.group_type), known(&group.protocol_type), known(&group.state)])
-        .collect();
-    output::print_table(&["GROUP", "TYPE", "PROTOCOL", "STATE"], &rows)
+    Ok(found.into_iter().collect())
 }
 
 async fn delete_offsets(
@@ -208,10 +231,11 @@ async fn delete_groups(admin: &Admin, groups: &[String], lenient: bool, format: 
             Err(error) if lenient && error.code() == Some(ErrorCode::GroupIdNotFound) => false,
             Err(error) => return Err(explain_group_error(group, error)),
         };
+        let shown = output::sanitize_for_terminal(group);
         match (format, deleted) {
             (OutputFormat::Json, _) => output::print_json_line(&json!({"group": group, "deleted": deleted}))?,
-            (OutputFormat::Text, true) => output::print_line(format_args!("deleted group {group}"))?,
-            (OutputFormat::Text, false) => output::print_line(format_args!("group {group} does not exist"))?,
+            (OutputFormat::Text, true) => output::print_line(format_args!("deleted group {shown}"))?,
+            (OutputFormat::Text, false) => output::print_line(format_args!("group {shown} does not exist"))?,
         }
     }
     Ok(())
@@ -219,6 +243,7 @@ async fn delete_groups(admin: &Admin, groups: &[String], lenient: bool, format: 
 
 /// Converts a group coordinator error into an actionable message.
 fn explain_group_error(group: &str, error: client::Error) -> Failure {
+    let group = output::sanitize_for_terminal(group);
     match error.code() {
         Some(ErrorCode::GroupIdNotFound) => Failure::msg(format_args!("group {group} does not exist")),
         Some(ErrorCode::NonEmptyGroup | ErrorCode::UnknownMemberId) => Failure::msg(format_args!(

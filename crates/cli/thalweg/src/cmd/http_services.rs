@@ -86,7 +86,9 @@ impl SchemaRegistry {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let (services, listener) = self.standalone.launcher_and_listener(&self.listen, Properties::default())?;
         let address = listener.address();
-        serve_until_shutdown(&[services.schema_registry(listener)?], || announce_ready(address))
+        serve_until_shutdown(&[services.schema_registry(listener)?], || {
+            announce_ready(self.standalone.connection.output, address)
+        })
     }
 }
 
@@ -94,7 +96,9 @@ impl RestProxyArgs {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let (services, listener) = self.standalone.launcher_and_listener(&self.listen, Properties::default())?;
         let url = listener.to_string();
-        serve_until_shutdown(&[services.start_rest_proxy(listener)?], || announce_ready(url))
+        serve_until_shutdown(&[services.start_rest_proxy(listener)?], || {
+            announce_ready(self.standalone.connection.output, url)
+        })
     }
 }
 
@@ -107,7 +111,9 @@ impl ConsoleArgs {
         }
         let (services, listener) = self.standalone.launcher_and_listener(&self.listen, settings)?;
         let url = listener.to_string();
-        serve_until_shutdown(&[services.start_console(listener)?], || announce_ready(url))
+        serve_until_shutdown(&[services.start_console(listener)?], || {
+            announce_ready(self.standalone.connection.output, url)
+        })
     }
 }
 

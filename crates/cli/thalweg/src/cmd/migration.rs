@@ -12,6 +12,7 @@ use clap::Args;
 use cli_common::examples;
 use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure};
+use cli_common::progress::Progress;
 use client::Admin;
 use inventory::{ClusterInventory, NodeImplementation, NodeInfo};
 use preflight::PreflightFailure;
@@ -125,6 +126,7 @@ fn print_instructions(next: &NodeInfo, target: NodeImplementation, format: Outpu
 /// Waits until the node runs the `target` implementation and the cluster is healthy. Requests may fail while the node
 /// is down, and are retried.
 async fn wait_until_replaced(admin: &Admin, node: i32, target: NodeImplementation) -> ClusterInventory {
+    let _progress = Progress::spinner(format!("waiting for node {node} to run {target} and catch up"));
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         match ClusterInventory::collect(admin).await {

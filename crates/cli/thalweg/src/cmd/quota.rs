@@ -2,8 +2,9 @@
 
 use clap::{Args, Subcommand};
 use cli_common::examples;
-use cli_common::options::{ConnectionArgs, OutputFormat, parse_name_value};
+use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure};
+use cli_common::units::{annotate_config_value, parse_config};
 use client::{Admin, QuotaEntity};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -23,7 +24,7 @@ pub(crate) enum QuotaCommand {
     /// Set quotas: producer_byte_rate, consumer_byte_rate, request_percentage, controller_mutation_rate, and
     /// connection_creation_rate for an IP address
     #[command(alias = "alter", after_help = examples!(
-        "thalweg quota set --user alice producer_byte_rate=1000000 consumer_byte_rate=5000000",
+        "thalweg quota set --user alice producer_byte_rate=1MiB consumer_byte_rate=5MB",
         "thalweg quota set --user default --client-id default request_percentage=50",
         "thalweg quota set --ip 10.0.0.1 connection_creation_rate=5",
         "thalweg quota set --user alice --unset producer_byte_rate",
@@ -31,7 +32,7 @@ pub(crate) enum QuotaCommand {
     Set {
         #[command(flatten)]
         entity: QuotaEntityArgs,
-        /// Quotas to set, as per-second rates
+        /// Quotas to set, as per-second rates; byte rates take units, such as 10MiB
         #[arg(value_name = "NAME=VALUE", value_parser = parse_name_number)]
         set: Vec<(String, f64)>,
         /// Remove a quota; may be repeated
@@ -66,7 +67,7 @@ impl QuotaEntityArgs {
 }
 
 fn parse_name_number(text: &str) -> Result<(String, f64), String> {
-    let (name, value) = parse_name_value(text)?;
+    let (name, value) = parse_config(text)?;
     let value = value.trim().parse().map_err(|_| format!("the value in `{text}` is not a number"))?;
     Ok((name, value))
 }
@@ -103,7 +104,7 @@ pub(crate) async fn run(command: QuotaCommand) -> Result<(), Failure> {
     }
 }
 
-fn format_entity(entity: &QuotaEntity) -> String {
+pub(super) fn format_entity(entity: &QuotaEntity) -> String {
     let part =
         |(kind, name): &(String, Option<String>)| format!("{kind} {}", name.as_deref().unwrap_or(DEFAULT_ENTITY_NAME));
     entity.iter().map(part).collect::<Vec<_>>().join(", ")
@@ -123,7 +124,9 @@ async fn list_quotas(admin: &Admin, format: OutputFormat) -> Result<(), Failure>
         return Ok(());
     }
     let rows = quotas.iter().flat_map(|(entity, values)| {
-        values.iter().map(|(name, value)| vec![format_entity(entity), name.clone(), value.to_string()])
+        values.iter().map(|(name, value)| {
+            vec![format_entity(entity), name.clone(), annotate_config_value(name, &value.to_string())]
+        })
     });
     output::print_table(&["ENTITY", "QUOTA", "PER SECOND"], &rows.collect::<Vec<_>>())
 }

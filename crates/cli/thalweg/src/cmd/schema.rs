@@ -184,19 +184,22 @@ pub(crate) async fn run(command: SchemaCommand) -> Result<(), Failure> {
             }
         }
         SchemaCommand::Check { source, .. } => {
-            check_compatibility(&schema_registry::load_schemas(&client).await?, &source)
+            check_compatibility(&schema_registry::load_schemas(&client).await?, &source, format)
         }
         SchemaCommand::Diff { subject, old, new, .. } => {
-            diff::run(&schema_registry::load_schemas(&client).await?, &subject, old, new)
+            diff::run(&schema_registry::load_schemas(&client).await?, &subject, old, new, format)
         }
-        SchemaCommand::Compatibility { subject, level, .. } => get_or_set_compatibility(&client, subject, level).await,
+        SchemaCommand::Compatibility { subject, level, .. } => {
+            get_or_set_compatibility(&client, subject, level, format).await
+        }
         SchemaCommand::Delete { subject, which, permanent, .. } => {
             let change_to = match which {
                 Some(version) => RegistryChange::DeleteVersion { subject: subject.clone(), version, permanent },
                 None => RegistryChange::DeleteSubject { subject: subject.clone(), permanent },
             };
             let reply = write_registry_change(&client, change_to).await?;
-            print_line(format_args!("{subject}: deleted {reply}"))
+            let value = json!({"subject": subject, "deleted": reply, "permanent": permanent});
+            output::print_result(format, value, format_args!("{subject}: deleted {reply}"))
         }
         SchemaCommand::Export { prefix, .. } => files::export(&schema_registry::load_schemas(&client).await?, prefix),
         SchemaCommand::Import { file, .. } => {
@@ -205,7 +208,7 @@ pub(crate) async fn run(command: SchemaCommand) -> Result<(), Failure> {
             let replies =
                 LocalSet::new().run_until(async { SchemaStore::open(client).apply_changes(changes).await }).await;
             replies.into_iter().collect::<Result<Vec<_>, _>>().map_err(to_failure)?;
-            print_line(format_args!("imported {count} schemas"))
+            output::print_result(format, json!({"imported": count}), format_args!("imported {count} schemas"))
         }
     }
 }
@@ -249,11 +252,18 @@ fn list_subjects(
     Ok(())
 }
 
-fn check_compatibility(state: &RegistryState, source: &SchemaFileArgs) -> Result<(), Failure> {
+fn check_compatibility(state: &RegistryState, source: &SchemaFileArgs, format: OutputFormat) -> Result<(), Failure> {
     let conflict =
         state.test_compatibility(&source.subject, None, &source.read()?, source.normalize).map_err(to_failure)?;
     let level = state.compatibility_level(Some(&source.subject)).name();
+    if format == OutputFormat::Json {
+        let reasons = conflict.as_ref().map(|conflict| conflict.readable_messages()).unwrap_or_default();
+        output::print_json_line(&json!({
+            "subject": source.subject, "compatibility": level, "compatible": conflict.is_none(), "reasons": reasons,
+        }))?;
+    }
     match conflict {
+        None if format == OutputFormat::Json => Ok(()),
         None => print_line(format_args!("the schema is compatible with {} ({level})", source.subject)),
         Some(conflict) => {
             let reasons: Vec<String> = conflict.readable_messages();
@@ -271,6 +281,7 @@ async fn get_or_set_compatibility(
     client: &Client,
     subject: Option<String>,
     level: Option<String>,
+    format: OutputFormat,
 ) -> Result<(), Failure> {
     // If the only argument is a compatibility level, treat it as the level for all subjects instead of as a subject
     // name.
@@ -283,5 +294,6 @@ async fn get_or_set_compatibility(
         let config = serde_json::Map::from_iter([("compatibility".to_owned(), json!(level))]);
         write_registry_change(client, RegistryChange::SetConfig { subject: subject.clone(), config }).await?;
     }
-    print_line(schema_registry::load_schemas(client).await?.compatibility_level(subject.as_deref()).name())
+    let level = schema_registry::load_schemas(client).await?.compatibility_level(subject.as_deref()).name();
+    output::print_result(format, json!({"subject": subject, "compatibility": level}), level)
 }

@@ -8,12 +8,15 @@ mod info;
 mod schema;
 mod verify;
 
+use crate::cmd::environment::Environment;
 use clap::Subcommand;
 use cli_common::examples;
-use cli_common::options::OutputFormat;
+use cli_common::options::{OutputArgs, OutputFormat};
 use cli_common::output::Failure;
 use cli_common::properties::{load_properties, resolve_placeholders};
 use config::{NodeConfig, Properties};
+pub(crate) use format::at_startup::{DefaultClusterId, format_at_startup};
+pub(crate) use format::cluster::format_cluster;
 pub(crate) use format::{format_empty, format_with_cluster_id, new_cluster_id};
 use std::path::{Path, PathBuf};
 
@@ -67,7 +70,7 @@ pub(crate) enum StorageCommand {
     },
     /// Print a new random UUID, for example to use as --cluster-id
     #[command(after_help = examples!("thalweg storage random-uuid"))]
-    RandomUuid,
+    RandomUuid(OutputArgs),
 }
 
 pub(crate) fn run(command: StorageCommand) -> Result<(), Failure> {
@@ -80,15 +83,17 @@ pub(crate) fn run(command: StorageCommand) -> Result<(), Failure> {
         StorageCommand::Info { config, dir, output } => info::run(config.as_deref(), dir.as_deref(), output),
         StorageCommand::Dump { file, records, decode_as, output } => dump::run(&file, records, decode_as, output),
         StorageCommand::Verify { path, output } => verify::run(&path, output),
-        StorageCommand::RandomUuid => {
-            cli_common::output::print_line(types::Uuid::random(&mut format::os_seeded_rng()?))
+        StorageCommand::RandomUuid(args) => {
+            let uuid = types::Uuid::random(&mut format::os_seeded_rng()?).to_string();
+            cli_common::output::print_result(args.output, serde_json::json!({"uuid": uuid}), &uuid)
         }
     }
 }
 
-/// Loads a node's configuration and applies the `set` overrides. Warnings go to stderr.
+/// Loads a node's configuration and applies the `KAFKA_*` variables, then the `set` overrides. Warnings go to stderr.
 pub(crate) fn load_config(path: &Path, set: &[(String, String)]) -> Result<NodeConfig, Failure> {
     let mut properties = load_properties(path)?;
+    Environment::read()?.apply(&mut properties, |warning| eprintln!("thalweg: {warning}"));
     set.iter().for_each(|(name, value)| properties.set(name.as_str(), value.as_str()));
     check_config(&properties, &path.display().to_string(), |warning| eprintln!("thalweg: {warning}"))
 }

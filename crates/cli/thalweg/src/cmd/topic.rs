@@ -1,21 +1,25 @@
 //! `thalweg topic`.
 
 mod describe;
+mod list;
 mod offsets;
 mod remote;
 mod trim;
 mod undelete;
 mod verify;
 
+use crate::broker_queries::BrokerQueries;
 use crate::cmd::unimplemented_configs;
 use crate::names;
 use crate::position::{OffsetPosition, parse_position};
 use clap::Subcommand;
+use cli_common::confirm::ConfirmArgs;
 use cli_common::examples;
-use cli_common::options::{ConnectionArgs, OutputFormat, parse_name_value};
-use cli_common::output::{self, Failure};
+use cli_common::options::{ConnectionArgs, OutputFormat};
+use cli_common::output::{self, Failure, print_result};
+use cli_common::units::parse_config;
 use client::{Admin, ConfigResource, NewTopic};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::collections::BTreeMap;
 use types::ErrorCode;
 
@@ -27,7 +31,7 @@ pub(crate) enum TopicCommand {
     #[command(alias = "new", after_help = examples!(
         "thalweg topic create rides",
         "thalweg topic create rides orders -p 8 -r 1",
-        "thalweg topic create users -c cleanup.policy=compact -c retention.ms=86400000",
+        "thalweg topic create users -c cleanup.policy=compact -c retention.ms=1d",
     ))]
     Create {
         /// Topic names
@@ -42,8 +46,8 @@ pub(crate) enum TopicCommand {
         /// Brokers for each partition, preferred leader first; replaces --partitions and --replication-factor
         #[arg(long, value_name = "BROKER:BROKER,..", value_parser = parse_assignment, conflicts_with_all = ["partitions", "replication_factor"])]
         replica_assignment: Option<ReplicaAssignmentArg>,
-        /// Set a topic config; may be repeated
-        #[arg(long, short, alias = "topic-config", value_name = "NAME=VALUE", value_parser = parse_name_value)]
+        /// Set a topic config, such as retention.ms=7d or retention.bytes=10GiB; may be repeated
+        #[arg(long, short, alias = "topic-config", value_name = "NAME=VALUE", value_parser = parse_config)]
         config: Vec<(String, String)>,
         /// Succeed even if a topic already exists
         #[arg(long)]
@@ -54,10 +58,10 @@ pub(crate) enum TopicCommand {
         #[command(flatten)]
         connection: ConnectionArgs,
     },
-    /// List topics
+    /// List topics with their partitions, replicas, records, size and status
     #[command(alias = "ls", after_help = examples!(
         "thalweg topic list",
-        "thalweg topic list 'ri.*'",
+        "thalweg topic list 'ri.*' --names",
         "thalweg topic list --internal -o json",
         "thalweg topic list --deleted",
     ))]
@@ -70,6 +74,9 @@ pub(crate) enum TopicCommand {
         /// List deleted topics that `thalweg topic undelete` can restore, and when each one expires
         #[arg(long, conflicts_with = "internal")]
         deleted: bool,
+        /// Print only the names, one per line
+        #[arg(long, conflicts_with = "deleted")]
+        names: bool,
         #[command(flatten)]
         connection: ConnectionArgs,
     },
@@ -110,7 +117,7 @@ pub(crate) enum TopicCommand {
     /// Add partitions to topics or change their configs
     #[command(aliases = ["add-partitions", "alter-config"], after_help = examples!(
         "thalweg topic alter rides -p 16",
-        "thalweg topic alter rides -c retention.ms=3600000 --unset retention.bytes",
+        "thalweg topic alter rides -c retention.ms=1h --unset retention.bytes",
     ))]
     Alter {
         /// Topic names or patterns, such as 'rides.*'
@@ -119,8 +126,8 @@ pub(crate) enum TopicCommand {
         /// New partition count; can only increase
         #[arg(long, short)]
         partitions: Option<i32>,
-        /// Set a config; may be repeated
-        #[arg(long, short, alias = "set", value_name = "NAME=VALUE", value_parser = parse_name_value)]
+        /// Set a config, such as retention.ms=7d or retention.bytes=10GiB; may be repeated
+        #[arg(long, short, alias = "set", value_name = "NAME=VALUE", value_parser = parse_config)]
         config: Vec<(String, String)>,
         /// Reset a config to its default; may be repeated
         #[arg(long, alias = "delete", value_name = "NAME")]
@@ -146,6 +153,8 @@ pub(crate) enum TopicCommand {
         #[arg(long, alias = "offset", value_name = "WHERE", value_parser = parse_position, allow_hyphen_values = true)]
         before: OffsetPosition,
         #[command(flatten)]
+        confirm: ConfirmArgs,
+        #[command(flatten)]
         connection: ConnectionArgs,
     },
     /// Compare the replicas of topics, batch by batch
@@ -159,15 +168,17 @@ pub(crate) enum TopicCommand {
     /// Delete topics and all their records
     #[command(aliases = ["rm", "remove"], after_help = examples!(
         "thalweg topic delete rides",
-        "thalweg topic delete 'test-.*' --if-exists",
+        "thalweg topic delete 'test-.*' --if-exists --yes",
     ))]
     Delete {
-        /// Topic names or patterns, such as 'test-.*'
+        /// Topic names or patterns, such as 'test-.*'; a pattern asks for confirmation
         #[arg(required = true)]
         topic: Vec<String>,
         /// Succeed even if a topic does not exist
         #[arg(long)]
         if_exists: bool,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
         #[command(flatten)]
         connection: ConnectionArgs,
     },
@@ -235,7 +246,9 @@ pub(crate) async fn run(command: TopicCommand) -> Result<(), Failure> {
             Ok(())
         }
         TopicCommand::List { topic, deleted: true, .. } => undelete::list_deleted_topics(&admin, &topic, format).await,
-        TopicCommand::List { topic, internal, .. } => list_topics(&admin, &topic, internal, format).await,
+        TopicCommand::List { topic, internal, names, connection, .. } => {
+            list_topics(&admin, &topic, internal, names, &connection).await
+        }
         TopicCommand::Describe { topic, prices, .. } => describe::run(&admin, &topic, prices, format).await,
         TopicCommand::Offsets { topic, partition, at, .. } => {
             offsets::run(&admin, &topic, &partition, at, format).await
@@ -249,11 +262,17 @@ pub(crate) async fn run(command: TopicCommand) -> Result<(), Failure> {
             }
             Ok(())
         }
-        TopicCommand::Trim { topic, partition, before, .. } => {
-            trim::run(&admin, &topic, &partition, before, format).await
+        TopicCommand::Trim { topic, partition, before, confirm, .. } => {
+            trim::run(&admin, &topic, &partition, before, confirm, format).await
         }
         TopicCommand::Verify { topic, .. } => verify::run(&admin, &topic, format).await,
-        TopicCommand::Delete { topic, if_exists, .. } => delete_topics(&admin, &topic, if_exists, format).await,
+        TopicCommand::Delete { topic, if_exists, confirm, .. } => {
+            let found = names::topics_to_delete(&admin, &topic, if_exists).await?;
+            if !topic.iter().all(|word| names::is_name(word)) {
+                confirm.ask("delete", "topic", &found)?;
+            }
+            delete_topics(&admin, &found, if_exists, format).await
+        }
         TopicCommand::Undelete { topic, id, .. } => undelete::run(&admin, &topic, id, format).await,
     }
 }
@@ -293,7 +312,7 @@ async fn create_topic(
             return print_result(
                 format,
                 json!({"topic": new.name, "created": false}),
-                &format!("topic {} already exists", new.name),
+                format!("topic {} already exists", new.name),
             );
         }
         Err(error) => return Err(error.into()),
@@ -320,17 +339,17 @@ async fn create_topic(
         ),
         _ => String::new(),
     };
-    print_result(format, value, &format!("{verb} topic {}{shape}", new.name))
+    print_result(format, value, format!("{verb} topic {}{shape}", new.name))
 }
 
-fn print_result(format: OutputFormat, value: Value, sentence: &str) -> Result<(), Failure> {
-    match format {
-        OutputFormat::Json => output::print_json_line(&value),
-        OutputFormat::Text => output::print_line(sentence),
-    }
-}
-
-async fn list_topics(admin: &Admin, names: &[String], internal: bool, format: OutputFormat) -> Result<(), Failure> {
+async fn list_topics(
+    admin: &Admin,
+    names: &[String],
+    internal: bool,
+    only_names: bool,
+    connection: &ConnectionArgs,
+) -> Result<(), Failure> {
+    let format = connection.output;
     let topics = match internal && names.is_empty() {
         true => admin.list_topics().await?,
         false => resolve_topics(admin, names).await?,
@@ -338,15 +357,10 @@ async fn list_topics(admin: &Admin, names: &[String], internal: bool, format: Ou
     if topics.is_empty() {
         output::print_empty_notice(format, NO_TOPICS_HINT);
     }
-    for topic in topics {
-        match format {
-            OutputFormat::Text => output::print_line(&topic.name)?,
-            OutputFormat::Json => output::print_json_line(&json!({
-                "topic": topic.name, "id": topic.id.to_string(), "internal": topic.internal, "partitions": topic.partitions.len(),
-            }))?,
-        }
+    if only_names {
+        return topics.iter().try_for_each(|topic| print_result(format, json!({"topic": topic.name}), &topic.name));
     }
-    Ok(())
+    list::print_topics(&BrokerQueries::new(admin.client(), connection.explicit_timeout()), &topics, format).await
 }
 
 async fn alter_topic(
@@ -365,20 +379,18 @@ async fn alter_topic(
     if let Some(count) = partitions {
         admin.create_partitions(topic, count, false).await?;
     }
-    print_result(format, json!({"topic": topic, "altered": true}), &format!("altered topic {topic}"))
+    print_result(format, json!({"topic": topic, "altered": true}), format!("altered topic {topic}"))
 }
 
 async fn delete_topics(admin: &Admin, topics: &[String], lenient: bool, format: OutputFormat) -> Result<(), Failure> {
-    for topic in &names::topics_to_delete(admin, topics, lenient).await? {
+    for topic in topics {
         match admin.delete_topic(topic).await {
-            Ok(()) => {
-                print_result(format, json!({"topic": topic, "deleted": true}), &format!("deleted topic {topic}"))?
-            }
+            Ok(()) => print_result(format, json!({"topic": topic, "deleted": true}), format!("deleted topic {topic}"))?,
             Err(error) if lenient && error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
                 print_result(
                     format,
                     json!({"topic": topic, "deleted": false}),
-                    &format!("topic {topic} does not exist"),
+                    format!("topic {topic} does not exist"),
                 )?;
             }
             Err(error) => return Err(names::explain_unknown_topic(topic, error)),

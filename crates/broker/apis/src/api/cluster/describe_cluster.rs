@@ -5,7 +5,7 @@ use crate::Broker;
 use crate::request::authorization::SQL_TOPIC;
 use crate::request::caller::Caller;
 use network::Reply;
-use protocol::custom_tagged_fields::SQL_SERVER_TAG;
+use protocol::custom_tagged_fields::{NODE_VERSION_TAG, SQL_SERVER_TAG};
 use protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use protocol::messages::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};
 use protocol::wire::UnknownTags;
@@ -63,16 +63,20 @@ pub(crate) fn handle(broker: &Broker, caller: &Caller, request: &DescribeCluster
                 ..DescribeClusterBroker::default()
             })
             .collect(),
-        unknown_tags: sql_server_tag(broker, request),
+        unknown_tags: requested_tags(broker, request),
         ..DescribeClusterResponse::default()
     })
 }
 
-fn sql_server_tag(broker: &Broker, request: &DescribeClusterRequest) -> UnknownTags {
-    if request.unknown_tags.get(SQL_SERVER_TAG).is_none() {
-        return UnknownTags::default();
+fn requested_tags(broker: &Broker, request: &DescribeClusterRequest) -> UnknownTags {
+    let mut tags = UnknownTags::default();
+    if request.unknown_tags.get(SQL_SERVER_TAG).is_some() {
+        let mut value = vec![u8::from(broker.context.image().topics().by_name(SQL_TOPIC).is_some())];
+        value.extend_from_slice(broker.sql_server_url.get().map_or("", String::as_str).as_bytes());
+        tags.push(SQL_SERVER_TAG, value);
     }
-    let mut value = vec![u8::from(broker.context.image().topics().by_name(SQL_TOPIC).is_some())];
-    value.extend_from_slice(broker.sql_server_url.get().map_or("", String::as_str).as_bytes());
-    UnknownTags::single(SQL_SERVER_TAG, value)
+    if request.unknown_tags.get(NODE_VERSION_TAG).is_some() {
+        tags.push(NODE_VERSION_TAG, env!("CARGO_PKG_VERSION").into());
+    }
+    tags
 }

@@ -17,25 +17,26 @@ pub(super) async fn run(
     let described = client.refresh_topic(topic, false).await?;
     let options = ConsumerOptions { offset_reset: OffsetResetPolicy::Earliest, ..ConsumerOptions::default() };
     let mut consumer = Consumer::new(client.clone(), options);
-    let mut ends = BTreeMap::new();
+    let (mut ends, mut total) = (BTreeMap::new(), 0);
     for partition in described.partitions.iter().map(|partition| partition.partition) {
         let (start, end) = client.offset_range(topic, partition, Isolation::ReadUncommitted).await?;
         if start < end {
             consumer.assign(topic, partition, Start::Earliest).await?;
             ends.insert(partition, end);
+            total += end.abs_diff(start);
         }
     }
     if ends.is_empty() {
         return Err(Failure::msg(format!("topic {topic} is empty; fill it with `thalweg bench produce {topic}`")));
     }
-    let (mut progress, mut latencies) = (ProgressReporter::new("read", true), LatencyHistogram::new());
-    let mut left = records.unwrap_or(u64::MAX);
+    let (mut left, mut latencies) = (records.unwrap_or(u64::MAX), LatencyHistogram::new());
+    let mut progress = ProgressReporter::new("read", true).with_total(left.min(total));
     let started = Instant::now();
     while left > 0 && !consumer.is_idle() {
         let poll_start = Instant::now();
         let polled = consumer.poll_with_timeout(timeout).await;
-        let polled = polled
-            .map_err(|_| Failure::msg(format!("received no records from {topic} for {} s", timeout.as_secs())))??;
+        let polled =
+            polled.map_err(|_| Failure::msg(format!("received no records from {topic} for {timeout:?}")))??;
         latencies.add(poll_start.elapsed());
         for records in polled {
             let (mut count, mut bytes) = (0, 0);

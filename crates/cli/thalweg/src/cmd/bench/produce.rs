@@ -42,7 +42,7 @@ pub(super) async fn run(
     let producer = Producer::new(client, options).await?;
     let text = random_letters(load.size);
     let (mut in_flight, mut latencies) = (VecDeque::<SentBatch>::new(), LatencyHistogram::new());
-    let mut progress = ProgressReporter::new("sent", true);
+    let mut progress = ProgressReporter::new("sent", true).with_total(load.records);
     let (started, mut bytes_since_yield) = (Instant::now(), 0);
     for number in 0..load.records {
         if let Some(rate) = load.rate {

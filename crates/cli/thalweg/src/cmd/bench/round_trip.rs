@@ -3,6 +3,7 @@
 use super::produce::random_letters;
 use super::{BenchResult, LatencyHistogram};
 use cli_common::output::Failure;
+use cli_common::progress::Progress;
 use cli_common::time::now_ms;
 use client::{Client, Consumer, ConsumerOptions, Producer, ProducerOptions, ProducerRecord, Start};
 use tokio::time::{Duration, Instant};
@@ -19,6 +20,7 @@ pub(super) async fn run(client: Client, topic: &str, records: u64, size: usize) 
     let mut consumer = Consumer::new(client, ConsumerOptions::default());
     let mut next = consumer.assign(topic, MEASURED_PARTITION, Start::Latest).await?;
     let (text, mut latencies) = (random_letters(size), LatencyHistogram::new());
+    let progress = Progress::bar("measuring round trips", records as usize);
     let started = Instant::now();
     for number in 0..records {
         let at = Instant::now();
@@ -39,10 +41,11 @@ pub(super) async fn run(client: Client, topic: &str, records: u64, size: usize) 
         };
         let read = tokio::time::timeout(timeout, read).await;
         read.map_err(|_| {
-            Failure::msg(format!("timed out waiting to consume a record from {topic} after {} s", timeout.as_secs()))
+            Failure::msg(format!("timed out waiting to consume a record from {topic} after {timeout:?}"))
         })??;
         latencies.add(at.elapsed());
         next = delivery.wait().await?.offset + 1;
+        progress.add(1);
     }
     Ok(BenchResult {
         records,

@@ -1,7 +1,8 @@
 //! `thalweg cluster health`: reports cluster problems and their causes, the most serious first.
 
 use cli_common::options::OutputFormat;
-use cli_common::output::{self, Failure, format_count};
+use cli_common::output::{self, Failure, format_count, sanitize_for_terminal};
+use cli_common::style::Style;
 use client::{Admin, ClusterHealth, HealthFinding, HealthProblem, HealthSeverity};
 use serde_json::{Value, json};
 
@@ -21,11 +22,9 @@ pub(super) async fn run(admin: &Admin, format: OutputFormat) -> Result<(), Failu
             "problems": problems.iter().map(problem_to_json).collect::<Vec<_>>(),
         }))?;
     } else if problems.is_empty() {
-        output::print_line(format_args!("healthy: {}", sizes.join(", ")))?;
+        output::print_line(format_args!("{} {}", Style::Good.stdout("healthy:"), sizes.join(", ")))?;
     } else {
-        format_findings(&findings)
-            .iter()
-            .try_for_each(|line| output::print_line(output::sanitize_for_terminal(line)))?;
+        format_findings(&findings).iter().try_for_each(output::print_line)?;
     }
     if problems.is_empty() { Ok(()) } else { Err(Failure::msg(summarize(&problems, partitions))) }
 }
@@ -33,9 +32,11 @@ pub(super) async fn run(admin: &Admin, format: OutputFormat) -> Result<(), Failu
 fn format_findings(findings: &[HealthFinding]) -> Vec<String> {
     let mut lines = Vec::new();
     for HealthFinding { severity, subject, reason, details, fix } in findings.iter().take(MAX_LISTED_FINDINGS) {
-        lines.push(format!("{}: {subject} {reason}", severity.label()));
-        lines.extend(details.iter().map(|detail| format!("  {detail}")));
-        lines.push(format!("  fix: {fix}"));
+        let style = if *severity == HealthSeverity::Recovering { Style::Warning } else { Style::Bad };
+        let label = style.stdout(format_args!("{}:", severity.label()));
+        lines.push(format!("{label} {} {}", sanitize_for_terminal(subject), sanitize_for_terminal(reason)));
+        lines.extend(details.iter().map(|detail| format!("  {}", sanitize_for_terminal(detail))));
+        lines.push(format!("  fix: {}", sanitize_for_terminal(fix)));
     }
     if let Some(next) = findings.get(MAX_LISTED_FINDINGS) {
         let (more, worst) = (findings.len() - MAX_LISTED_FINDINGS, next.severity.label());

@@ -5,7 +5,9 @@ use crate::names;
 use clap::Args;
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};
+use cli_common::progress::Progress;
 use cli_common::signals::ShutdownSignals;
+use cli_common::units::parse_size;
 use client::plan::{
     DISK_CEILING_PERCENT, ExecutionOptions, PlannedReassignment, Reason, ReplicaAssignment, Schedule, plan_balance,
     plan_drain,
@@ -20,15 +22,22 @@ pub(crate) struct ExecutionArgs {
     /// Execute the plan and wait for it to complete, instead of only showing it
     #[arg(long)]
     execute: bool,
-    /// Bytes per second that each broker may send, and receive, for new replicas
-    #[arg(long, value_name = "BYTES", requires = "execute")]
+    /// Bytes per second that each broker may send, and receive, for new replicas, such as 100MiB
+    #[arg(long, value_name = "SIZE", requires = "execute")]
     #[arg(default_value_t = ExecutionOptions::default().throttle_bytes_per_second)]
-    #[arg(value_parser = clap::value_parser!(i64).range(1..))]
+    #[arg(value_parser = parse_throttle)]
     throttle: i64,
     /// Number of partitions to copy at a time
     #[arg(long, value_name = "PARTITIONS", requires = "execute")]
     #[arg(default_value_t = ExecutionOptions::default().batch_size)]
     batch_size: NonZeroUsize,
+}
+
+fn parse_throttle(text: &str) -> Result<i64, String> {
+    match parse_size(text.strip_suffix("/s").unwrap_or(text))? {
+        0 => Err("the throttle must be at least 1 byte per second".to_owned()),
+        rate => Ok(rate),
+    }
 }
 
 /// Shows the plan that drains broker `drained`, or else balances the cluster, and executes it if `args` say so.
@@ -68,7 +77,18 @@ pub(super) async fn balance_or_drain(
     }
     let options = ExecutionOptions { throttle_bytes_per_second: args.throttle, batch_size: args.batch_size, drained };
     let mut signals = ShutdownSignals::new()?;
-    Ok(admin.execute_plan(Schedule::new(&cluster, moves), &options, signals.next(), &print_status).await?)
+    let progress = Progress::bar("reassigning partitions", moves.len());
+    let report = |text: &str| {
+        // The execution refreshes the client's metadata for each batch before it reports.
+        let metadata = admin.client().metadata();
+        let is_done = |one: &&PlannedReassignment| {
+            let now = metadata.partition(&one.current.topic, one.current.partition);
+            now.is_some_and(|now| now.replicas == one.target_replicas)
+        };
+        progress.set(moves.iter().filter(is_done).count() as u64);
+        progress.suspend(|| print_status(text));
+    };
+    Ok(admin.execute_plan(Schedule::new(&cluster, moves.clone()), &options, signals.next(), &report).await?)
 }
 
 /// Prints a line to standard error. A failure is ignored, because a closed terminal must not prevent the cleanup.
@@ -170,7 +190,12 @@ pub(super) async fn list_or_cancel(admin: &Admin, cancel: bool, format: OutputFo
         if !all.is_empty() {
             report_errors(admin.reassign(&all).await?)?;
         }
-        return output::print_line(format_args!("canceled {} reassignments", all.len()));
+        let count = all.len();
+        return output::print_result(
+            format,
+            json!({"canceled": count}),
+            format_args!("canceled {count} reassignments"),
+        );
     }
     if format == OutputFormat::Json {
         return moves.iter().try_for_each(|one| {
@@ -198,6 +223,7 @@ pub(super) async fn elect_leaders(
     topic: Option<String>,
     partition: Option<i32>,
     unclean: bool,
+    format: OutputFormat,
 ) -> Result<(), Failure> {
     let named = match (topic, partition) {
         (None, _) => None,
@@ -208,5 +234,5 @@ pub(super) async fn elect_leaders(
         }
     };
     report_errors(admin.elect_leaders(named.as_deref(), unclean).await?)?;
-    output::print_line("every eligible partition now has the leader you requested")
+    output::print_result(format, json!({"elected": true}), "every eligible partition now has the leader you requested")
 }

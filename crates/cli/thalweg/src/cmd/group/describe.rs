@@ -75,12 +75,16 @@ async fn share_rows(admin: &Admin, group: &GroupDescription) -> Result<Vec<Parti
         Some((tp.clone(), committed))
     });
     let mut rows = build_lag_rows(admin, group, started.collect()).await?;
+    // Read the lag again after the end offsets, so that a lag of zero covers every record before them.
+    let offsets = admin.share_offsets(&group.id).await?;
     for row in &mut rows {
         row.records = offsets.get(&row.topic_partition).and_then(|offset| offset.lag).or(row.records);
-        // If no records are left to read, report a time lag of zero. The share-partition start offset may still point
-        // at an old record that was already acknowledged, because that offset advances only with the next write.
+        // The stored start offset advances only with the next write, so it may still point at a record that was
+        // acknowledged. If no records are left to read, the group's position is the end of the log.
         if row.records == Some(0) {
             row.seconds = Some(0.0);
+            row.lag.committed = row.lag.committed.map(|start| start.max(row.lag.log_end));
+            row.lag.next = NextRecord::CaughtUp;
         }
         // Show no owner, because several members of a share group may read the same partition.
         row.member = None;

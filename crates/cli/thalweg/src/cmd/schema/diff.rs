@@ -2,9 +2,11 @@
 //! other.
 
 use super::{files, to_failure};
-use cli_common::output::{Failure, print_line};
+use cli_common::output::{Failure, OutputFormat, print_line};
+use cli_common::style::Style;
 use schema_formats::ReaderWriterLabels;
 use schema_formats::registry::{RegistryState, SchemaVersion, VersionSelector};
+use serde_json::json;
 
 /// The maximum number of lines for which a diff is computed. For longer schemas, the output shows all old lines
 /// followed by all new lines.
@@ -15,6 +17,7 @@ pub(super) fn run(
     subject: &str,
     old: Option<VersionSelector>,
     new: VersionSelector,
+    format: OutputFormat,
 ) -> Result<(), Failure> {
     let new = state.find_version(subject, new, true).map_err(to_failure)?;
     let before = || state.live_versions(subject).rev().find(|version| version.version < new.version).map(|v| v.version);
@@ -26,33 +29,51 @@ pub(super) fn run(
         }
     };
     let old = state.find_version(subject, old, true).map_err(to_failure)?;
-    for (mark, text) in diff_lines(&files::pretty_print(old), &files::pretty_print(new)) {
-        print_line(format_args!("{mark} {text}"))?;
+    let texts = [files::pretty_print(old), files::pretty_print(new)];
+    let lines: Vec<String> =
+        diff_lines(&texts[0], &texts[1]).iter().map(|(mark, text)| format!("{mark} {text}")).collect();
+    let backward = incompatibilities(state, new, old, ReaderWriterLabels { reader: "newer", writer: "older" })?;
+    let forward = incompatibilities(state, old, new, ReaderWriterLabels { reader: "older", writer: "newer" })?;
+    if format == OutputFormat::Json {
+        return print_line(json!({
+            "subject": subject, "old": old.version, "new": new.version, "lines": lines,
+            "backward_incompatibilities": backward, "forward_incompatibilities": forward,
+        }));
+    }
+    for line in lines {
+        print_line(match line.chars().next() {
+            Some('+') => Style::Good.stdout(line),
+            Some('-') => Style::Bad.stdout(line),
+            _ => line,
+        })?;
     }
     print_line("")?;
-    print_compatibility(state, new, old, ReaderWriterLabels { reader: "newer", writer: "older" })?;
-    print_compatibility(state, old, new, ReaderWriterLabels { reader: "older", writer: "newer" })
+    print_compatibility(new.version, old.version, backward)?;
+    print_compatibility(old.version, new.version, forward)
 }
 
-fn print_compatibility(
+/// Returns why `reader` cannot read all data written with `writer`, or `None` if they have different schema types.
+fn incompatibilities(
     state: &RegistryState,
     reader: &SchemaVersion,
     writer: &SchemaVersion,
     roles: ReaderWriterLabels,
-) -> Result<(), Failure> {
-    let (new, old) = (
-        state.parse_version_schema(reader).map_err(to_failure)?,
-        state.parse_version_schema(writer).map_err(to_failure)?,
-    );
-    let (reader, writer) = (reader.version, writer.version);
-    match new.find_incompatibilities(&old, roles) {
+) -> Result<Option<Vec<String>>, Failure> {
+    let reader = state.parse_version_schema(reader).map_err(to_failure)?;
+    let writer = state.parse_version_schema(writer).map_err(to_failure)?;
+    let found = reader.find_incompatibilities(&writer, roles);
+    Ok(found.map(|found| found.into_iter().map(|difference| difference.description).collect()))
+}
+
+fn print_compatibility(reader: i32, writer: i32, incompatibilities: Option<Vec<String>>) -> Result<(), Failure> {
+    match incompatibilities {
         None => print_line(format_args!("version {reader} and version {writer} have different schema types")),
         Some(found) if found.is_empty() => {
             print_line(format_args!("version {reader} can read data written with version {writer}"))
         }
         Some(found) => {
             print_line(format_args!("version {reader} cannot read all data written with version {writer}:"))?;
-            found.iter().try_for_each(|difference| print_line(format_args!("  {}", difference.description)))
+            found.iter().try_for_each(|description| print_line(format_args!("  {description}")))
         }
     }
 }

@@ -4,6 +4,7 @@ use super::files::{RecordKind, base_offset, infer_content};
 use super::{batch_scan, path_error};
 use cli_common::options::OutputFormat;
 use cli_common::output::{Failure, format_bytes, format_thousands, print_line};
+use cli_common::progress::Progress;
 use partition_log::{OffsetEntry, ProducerStates, TimeEntry, TxnEntry};
 use protocol::metadata_record::MetadataRecord;
 use record::BatchView;
@@ -21,16 +22,20 @@ struct VerifyReport {
     records: u64,
     bytes: u64,
     errors: Vec<String>,
+    progress: Option<Progress>,
 }
 
 pub(super) fn run(path: &Path, format: OutputFormat) -> Result<(), Failure> {
-    let mut found = VerifyReport::default();
-    for dir in dirs_to_verify(path)? {
+    let dirs = dirs_to_verify(path)?;
+    let progress = Some(Progress::bytes("verifying", estimate_bytes(path, &dirs)));
+    let mut found = VerifyReport { progress, ..VerifyReport::default() };
+    for dir in dirs {
         verify_dir(&dir, &mut found)?;
     }
     if path.is_file() {
         verify_segment(path, None, &mut found)?;
     }
+    found.progress = None;
     if found.segments == 0 {
         let message = "has no segments to verify: specify a log directory, a partition directory or a segment";
         return Err(Failure::msg(format!("{} {message}", path.display())));
@@ -55,6 +60,14 @@ pub(super) fn run(path: &Path, format: OutputFormat) -> Result<(), Failure> {
         0 => Ok(()),
         count => Err(Failure::msg(format!("{} has {count} errors", path.display()))),
     }
+}
+
+/// Returns the size of the segments to verify. Unreadable files are skipped, because the verification reports them.
+fn estimate_bytes(path: &Path, dirs: &[PathBuf]) -> u64 {
+    let entries = dirs.iter().filter_map(|dir| std::fs::read_dir(dir).ok()).flatten().flatten();
+    let files = entries.map(|entry| entry.path()).chain(path.is_file().then(|| path.to_owned()));
+    let segments = files.filter(|file| file.extension().is_some_and(|kind| kind == "log" || kind == "checkpoint"));
+    segments.filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).sum()
 }
 
 /// Returns the directories to check: the subdirectories of `path`, and `path` itself if it contains segments.
@@ -116,6 +129,9 @@ fn verify_segment(path: &Path, previous_end: Option<i64>, found: &mut VerifyRepo
         positions.insert((position, batch.header.last_offset().0));
         found.batches += 1;
         found.bytes += batch.header.size as u64;
+        if let Some(progress) = &found.progress {
+            progress.set(found.bytes);
+        }
         if batch.header.base_offset.0 < next {
             let offset = batch.header.base_offset;
             found.errors.push(format!(

@@ -5,6 +5,7 @@ use clap::Args;
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_bytes, format_thousands};
 use cli_common::time::now_ms;
+use cli_common::units::annotate_config_value;
 use client::{Admin, ConfigResource, Isolation, PartitionMetadata, TopicMetadata};
 use schema_formats::registry::{RegistryState, SchemaVersion, VersionSelector};
 use serde_json::{Value, json};
@@ -271,7 +272,8 @@ fn print_topic<'t>(
         output::print_line(format_args!("{stored} in tiered storage, {on_disks} on the disks of all replicas"))?;
     }
     for (name, value) in configs {
-        output::print_line(format_args!("  {name}={}", output::sanitize_for_terminal(value)))?;
+        let value = annotate_config_value(name, value);
+        output::print_line(format_args!("  {name}={}", output::sanitize_for_terminal(&value)))?;
     }
     let all_online = topic.partitions.iter().all(|partition| partition.offline.is_empty());
     let mut headings = vec!["PARTITION", "LEADER", "EPOCH", "REPLICAS", "ISR", "START", "END", "SIZE", "RECORDS/S"];

@@ -3,6 +3,7 @@
 use super::select_partitions;
 use crate::names;
 use crate::position::OffsetPosition;
+use cli_common::confirm::ConfirmArgs;
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_thousands};
 use client::{Admin, Isolation, Start};
@@ -13,6 +14,7 @@ pub(super) async fn run(
     names: &[String],
     partitions: &[i32],
     before: OffsetPosition,
+    confirm: ConfirmArgs,
     format: OutputFormat,
 ) -> Result<(), Failure> {
     let client = admin.client();
@@ -32,6 +34,12 @@ pub(super) async fn run(
             let target = before.offset(client, &topic.name, partition).await?;
             deletions.push((topic.name.clone(), partition, start, target));
         }
+    }
+    if !names.iter().all(|word| names::is_name(word)) {
+        let losing = deletions.iter().filter(|(_, _, start, target)| target > start);
+        let mut topics: Vec<String> = losing.map(|(name, ..)| name.clone()).collect();
+        topics.dedup();
+        confirm.ask("delete records of", "topic", &topics)?;
     }
     for (name, partition, start, target) in deletions {
         let now = if target > start { admin.delete_records(&name, partition, target).await? } else { start };

@@ -4,16 +4,19 @@
 use super::resolve_topics;
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};
+use cli_common::progress::Progress;
 use client::{Admin, ConfigResource, ReplicaComparison, TopicMetadata};
 use serde_json::json;
 
 pub(super) async fn run(admin: &Admin, names: &[String], format: OutputFormat) -> Result<(), Failure> {
     let topics = resolve_topics(admin, names).await?;
     let (mut compared, mut different) = (0, 0);
+    let progress = Progress::bar("comparing partitions", topics.iter().map(|topic| topic.partitions.len()).sum());
     for topic in &topics {
         if is_compacted(admin, topic).await? {
             let reason = "is skipped: each broker compacts it independently, so its replicas may differ";
-            output::print_empty_notice(format, &format!("topic {} {reason}", topic.name));
+            progress.suspend(|| output::print_empty_notice(format, &format!("topic {} {reason}", topic.name)));
+            progress.add(topic.partitions.len() as u64);
             continue;
         }
         for partition in &topic.partitions {
@@ -26,10 +29,12 @@ pub(super) async fn run(admin: &Admin, names: &[String], format: OutputFormat) -
             for (node, comparison) in admin.compare_replicas(topic, partition).await? {
                 compared += 1;
                 different += u32::from(matches!(comparison, ReplicaComparison::DivergesAt(_)));
-                print_comparison(&topic.name, partition.partition, node, comparison, format)?;
+                progress.suspend(|| print_comparison(&topic.name, partition.partition, node, comparison, format))?;
             }
+            progress.add(1);
         }
     }
+    drop(progress);
     match (different, compared) {
         (0, 0) => {
             output::print_empty_notice(

@@ -1,0 +1,223 @@
+//! Sizes and durations with units, such as `10GiB` and `7d`, in options and in config values.
+//!
+//! Brokers accept only plain numbers, so units are converted before a request is sent. A number without a unit keeps
+//! the meaning that Kafka gives it.
+
+use crate::output::format_bytes;
+use crate::time::parse_duration_millis;
+use config::ConfigType;
+
+const SIZE_UNITS: [(&[&str], u64); 9] = [
+    (&["", "b"], 1),
+    (&["k", "ki", "kib"], 1 << 10),
+    (&["m", "mi", "mib"], 1 << 20),
+    (&["g", "gi", "gib"], 1 << 30),
+    (&["t", "ti", "tib"], 1 << 40),
+    (&["kb"], 1_000),
+    (&["mb"], 1_000_000),
+    (&["gb"], 1_000_000_000),
+    (&["tb"], 1_000_000_000_000),
+];
+const DURATION_UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
+
+/// Parses a size such as `4096`, `16KiB` or `1.5GB` as bytes. `KB` is 1,000 bytes; `KiB` and `K` are 1,024.
+///
+/// # Errors
+/// Fails if `text` is not a size, is not a whole number of bytes, or does not fit in `T`.
+pub fn parse_size<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
+    let text = text.trim();
+    if parse_duration_millis(text).is_some() {
+        return Err(format!("{text} is a duration; expected a size such as 512KiB, 100MiB or 10GiB"));
+    }
+    let invalid = || "expected a size such as 4096, 512KiB, 100MB or 10GiB".to_owned();
+    let too_large = || format!("{text} is too large");
+    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
+    let unit = unit.trim().to_ascii_lowercase();
+    let (_, factor) = SIZE_UNITS.iter().find(|(names, _)| names.contains(&unit.as_str())).ok_or_else(invalid)?;
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    if whole.is_empty() || fraction.contains('.') {
+        return Err(invalid());
+    }
+    let digits: u128 = format!("{whole}{fraction}").parse().map_err(|_| too_large())?;
+    let scaled = digits.checked_mul(u128::from(*factor)).ok_or_else(too_large)?;
+    let divisor = u32::try_from(fraction.len()).ok().and_then(|places| 10_u128.checked_pow(places));
+    let divisor = divisor.ok_or_else(invalid)?;
+    if !scaled.is_multiple_of(divisor) {
+        return Err(format!("{text} is not a whole number of bytes"));
+    }
+    u64::try_from(scaled / divisor).ok().and_then(|bytes| T::try_from(bytes).ok()).ok_or_else(too_large)
+}
+
+/// Parses a duration such as `250ms`, `90s`, `1h30m` or `7d` as milliseconds. A plain number is in milliseconds.
+///
+/// # Errors
+/// Fails if `text` is not a duration or does not fit in `T`.
+pub fn parse_millis<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
+    let text = text.trim();
+    let too_large = || format!("{text} is too large");
+    let millis = text.parse().ok().or_else(|| parse_duration_millis(text).map(i64::unsigned_abs));
+    if let Some(millis) = millis {
+        return T::try_from(millis).map_err(|_| too_large());
+    }
+    let unit = text.trim_start_matches(|c: char| c.is_ascii_digit());
+    if unit.len() < text.len() && (unit.is_empty() || parse_duration_millis(&format!("1{unit}")).is_some()) {
+        return Err(too_large());
+    }
+    let expected = "expected a duration such as 250ms, 90s, 15m, 1h30m or 7d";
+    Err(match parse_size::<u64>(text) {
+        Ok(_) => format!("{text} is a size; {expected}"),
+        Err(_) => expected.to_owned(),
+    })
+}
+
+/// Formats milliseconds exactly, in the syntax of [`parse_millis`]: `7d`, `1h30m`.
+#[must_use]
+pub fn format_duration(millis: u64) -> String {
+    let (mut text, mut left) = (String::new(), millis);
+    for (unit, length) in DURATION_UNITS {
+        if left >= length {
+            text.push_str(&format!("{}{unit}", left / length));
+            left %= length;
+        }
+    }
+    if text.is_empty() { "0ms".to_owned() } else { text }
+}
+
+/// What the number in a config or quota measures.
+#[derive(Clone, Copy)]
+enum Dimension {
+    /// A duration, in multiples of this many milliseconds.
+    Duration(u64),
+    Bytes,
+    BytesPerSecond,
+}
+
+impl Dimension {
+    /// Infers the dimension from Kafka's naming conventions, so that it also covers the configs of other brokers.
+    fn of(name: &str) -> Option<Dimension> {
+        let ends_with = |suffixes: &[&str]| suffixes.iter().any(|suffix| name.ends_with(suffix));
+        match name.rsplit('.').next()? {
+            "ms" => Some(Dimension::Duration(1)),
+            "seconds" | "secs" => Some(Dimension::Duration(1_000)),
+            "minutes" => Some(Dimension::Duration(60_000)),
+            "hours" => Some(Dimension::Duration(3_600_000)),
+            _ if ends_with(&["_byte_rate", ".throttled.rate", ".bytes.per.second"]) => Some(Dimension::BytesPerSecond),
+            _ if ends_with(&[".bytes", ".buffer.size", ".receive.size"]) || name.contains(".bytes.") => {
+                Some(Dimension::Bytes)
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Converts the value of the config or quota `name` to the plain number that brokers expect: `7d` becomes `604800000`
+/// for `retention.ms`. Returns values without a unit, and those of other configs, unchanged.
+///
+/// # Errors
+/// Fails if the unit does not suit the config, or the number is too large for it.
+pub fn convert_config_value(name: &str, value: &str) -> Result<String, String> {
+    let text = value.trim();
+    let has_unit = text.starts_with(|c: char| c.is_ascii_digit()) && text.parse::<f64>().is_err();
+    let Some(dimension) = Dimension::of(name).filter(|_| has_unit) else { return Ok(value.to_owned()) };
+    let number: i64 = match dimension {
+        Dimension::Bytes => parse_size(text)?,
+        Dimension::BytesPerSecond => parse_size(text.strip_suffix("/s").unwrap_or(text))?,
+        Dimension::Duration(unit_ms) => {
+            let millis: u64 = parse_millis(text)?;
+            if !millis.is_multiple_of(unit_ms) {
+                return Err(format!("{name} must be a multiple of {}", format_duration(unit_ms)));
+            }
+            i64::try_from(millis / unit_ms).map_err(|_| format!("{text} is too large"))?
+        }
+    };
+    let row = config::topic_row(name).or_else(|| config::group_row(name)).or_else(|| config::broker_config_def(name));
+    if row.is_some_and(|row| row.config_type == ConfigType::Int) && number > i64::from(i32::MAX) {
+        return Err(format!("{text} is too large: {name} can be at most {}", i32::MAX));
+    }
+    Ok(number.to_string())
+}
+
+/// Parses `NAME=VALUE` for a config or quota, and applies [`convert_config_value`].
+///
+/// # Errors
+/// Fails if `text` has another form, or the conversion fails.
+pub fn parse_config(text: &str) -> Result<(String, String), String> {
+    let (name, value) = text.split_once('=').map(|(name, value)| (name.trim(), value)).unwrap_or_default();
+    if name.is_empty() {
+        return Err(format!("expected NAME=VALUE, got `{text}`"));
+    }
+    Ok((name.to_owned(), convert_config_value(name, value)?))
+}
+
+/// Returns a config's value followed by its readable form, if it has one: `604800000 (7d)`.
+#[must_use]
+pub fn annotate_config_value(name: &str, value: &str) -> String {
+    // Kafka uses the largest value of a type to mean "no limit", which has no useful readable form.
+    let number = value.parse::<u64>().ok().filter(|number| *number < i64::MAX.unsigned_abs());
+    let readable = number.zip(Dimension::of(name)).and_then(|(number, dimension)| match dimension {
+        Dimension::Duration(unit_ms) => number.checked_mul(unit_ms).filter(|ms| *ms >= 1_000).map(format_duration),
+        Dimension::Bytes => (number >= 1_024).then(|| format_bytes(number)),
+        Dimension::BytesPerSecond => (number >= 1_024).then(|| format!("{}/s", format_bytes(number))),
+    });
+    readable.map_or_else(|| value.to_owned(), |readable| format!("{value} ({readable})"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn config_values_are_converted_to_the_unit_of_the_config() {
+        for (setting, number) in [
+            ("retention.ms=7d", "604800000"),
+            ("retention.ms=2w", "1209600000"),
+            ("retention.ms=-1", "-1"),
+            ("retention.ms=1500", "1500"),
+            ("log.retention.hours=2d", "48"),
+            ("retention.bytes=10GiB", "10737418240"),
+            ("retention.bytes=1.5 gb", "1500000000"),
+            ("segment.bytes=100M", "104857600"),
+            ("producer_byte_rate=1MiB/s", "1048576"),
+            ("producer_byte_rate=1e6", "1e6"),
+            ("client.rack=7d", "7d"),
+        ] {
+            assert_eq!(parse_config(setting).map(|(_, value)| value).as_deref(), Ok(number), "{setting}");
+        }
+    }
+
+    #[test]
+    fn wrong_units_and_overflows_are_rejected() {
+        for (setting, reason) in [
+            ("retention.ms=10GiB", "is a size"),
+            ("retention.bytes=7d", "is a duration"),
+            ("retention.bytes=10m", "is a duration"),
+            ("retention.bytes=10XB", "expected a size"),
+            ("retention.bytes=1.2.3GB", "expected a size"),
+            ("retention.bytes=0.1KiB", "whole number"),
+            ("retention.bytes=9000000TiB", "too large"),
+            ("retention.ms=99999999999999999d", "too large"),
+            ("retention.ms=1month", "expected a duration"),
+            ("segment.bytes=2GiB", "at most 2147483647"),
+            ("log.retention.hours=90m", "multiple of 1h"),
+            ("=1", "NAME=VALUE"),
+        ] {
+            let result = parse_config(setting);
+            assert!(result.as_ref().is_err_and(|error| error.contains(reason)), "{setting}: {result:?}");
+        }
+        assert!(parse_size::<u8>("1KiB").is_err() && parse_millis::<u8>("1s").is_err());
+    }
+
+    #[test]
+    fn readable_form_is_shown_only_where_it_helps() {
+        for (name, value, shown) in [
+            ("retention.ms", "604800000", "604800000 (7d)"),
+            ("segment.ms", "5400001", "5400001 (1h30m1ms)"),
+            ("retention.bytes", "10737418240", "10737418240 (10.0 GiB)"),
+            ("retention.bytes", "-1", "-1"),
+            ("flush.ms", "9223372036854775807", "9223372036854775807"),
+            ("flush.messages", "100000", "100000"),
+        ] {
+            assert_eq!(annotate_config_value(name, value), shown);
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! Best-effort requests to all brokers, for commands that summarize a cluster.
+//!
+//! Each query sends a fixed number of requests to each broker, concurrently, however many topics or groups there are.
+//! A failure leaves values unknown and produces a warning. A broker that does not respond is not queried again.
+
+use cli_common::output::print_warning;
+use client::{Channel, Client, Error, PoolId, TopicPartition};
+use futures_util::future::join_all;
+use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use std::borrow::Cow;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use types::ErrorCode;
+
+/// How long a broker may take to answer one query, unless `--timeout` is given.
+const DEFAULT_QUERY_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// Special ListOffsets timestamps.
+const EARLIEST_TIMESTAMP: i64 = -2;
+const LATEST_TIMESTAMP: i64 = -1;
+
+pub(crate) struct BrokerQueries<'c> {
+    pub(crate) client: &'c Client,
+    timeout: Duration,
+    unreachable: RefCell<BTreeSet<i32>>,
+    /// The first failure for each subject.
+    warnings: RefCell<BTreeMap<&'static str, String>>,
+}
+
+impl<'c> BrokerQueries<'c> {
+    pub(crate) fn new(client: &'c Client, timeout: Option<Duration>) -> BrokerQueries<'c> {
+        let timeout = timeout.unwrap_or(DEFAULT_QUERY_TIMEOUT);
+        BrokerQueries { client, timeout, unreachable: RefCell::default(), warnings: RefCell::default() }
+    }
+
+    /// Runs `query` on each of `brokers`, and returns the results of those that succeeded. `subject` is a plural noun
+    /// for the warning, such as `sizes`.
+    pub(crate) async fn on_each<T>(
+        &self,
+        subject: &'static str,
+        brokers: impl Iterator<Item = i32>,
+        query: impl AsyncFn(i32, &Channel) -> Result<T, Error>,
+    ) -> BTreeMap<i32, T> {
+        let brokers: Vec<i32> = brokers.filter(|broker| !self.unreachable.borrow().contains(broker)).collect();
+        let outcomes = brokers.iter().map(|broker| tokio::time::timeout(self.timeout, self.on_one(*broker, &query)));
+        let outcomes = join_all(outcomes).await;
+        let mut results = BTreeMap::new();
+        for (broker, outcome) in brokers.into_iter().zip(outcomes) {
+            let (reason, has_responded) = match outcome {
+                Ok(Ok(result)) => {
+                    results.insert(broker, result);
+                    continue;
+                }
+                Ok(Err(error)) => (error.to_string(), error.code().is_some() || error.is_unsupported()),
+                Err(_) => (format!("no response within {:?}", self.timeout), false),
+            };
+            if !has_responded {
+                self.unreachable.borrow_mut().insert(broker);
+            }
+            self.warn(subject, format!("broker {broker}: {reason}"));
+        }
+        results
+    }
+
+    /// Retries while a coordinator is loading. Other failures are final, so that a stopped broker causes no delay.
+    async fn on_one<T>(
+        &self,
+        broker: i32,
+        query: &impl AsyncFn(i32, &Channel) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let channel = self.client.channel(PoolId::SHARED, broker).await?;
+        loop {
+            match query(broker, &channel).await {
+                Err(error) if error.code() == Some(ErrorCode::CoordinatorLoadInProgress) => {
+                    tokio::time::sleep(RETRY_INTERVAL).await;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// Returns whether an entry of a response succeeded, and records a warning about `name` if it did not.
+    pub(crate) fn is_ok(&self, subject: &'static str, name: &str, error_code: i16) -> bool {
+        if let Err(error) = check_code(name, error_code) {
+            self.warn(subject, error.to_string());
+        }
+        error_code == 0
+    }
+
+    fn warn(&self, subject: &'static str, reason: String) {
+        self.warnings.borrow_mut().entry(subject).or_insert(reason);
+    }
+
+    pub(crate) fn print_warnings(&self) {
+        for (subject, reason) in self.warnings.take() {
+            let reason = cli_common::output::sanitize_for_terminal(&reason);
+            print_warning(format_args!("some {subject} are unknown: {reason}"));
+        }
+    }
+
+    /// Returns the log start offset and the high watermark of each partition whose leader reported them. Takes the
+    /// leaders from the client's cached metadata.
+    pub(crate) async fn offset_ranges(
+        &self,
+        partitions: &BTreeSet<TopicPartition>,
+    ) -> BTreeMap<TopicPartition, (i64, i64)> {
+        let metadata = self.client.metadata();
+        let mut by_leader: BTreeMap<i32, BTreeMap<&str, Vec<i32>>> = BTreeMap::new();
+        for (topic, partition) in partitions {
+            if let Some(known) = metadata.partition(topic, *partition).filter(|known| known.leader >= 0) {
+                by_leader.entry(known.leader).or_default().entry(topic).or_default().push(*partition);
+            }
+        }
+        let query = async |broker: i32, channel: &Channel| {
+            let starts = self.list_offsets(channel, &by_leader[&broker], EARLIEST_TIMESTAMP).await?;
+            let ends = self.list_offsets(channel, &by_leader[&broker], LATEST_TIMESTAMP).await?;
+            let range = |(partition, end): (TopicPartition, i64)| {
+                let start = *starts.get(&partition)?;
+                Some((partition, (start, end)))
+            };
+            Ok(ends.into_iter().filter_map(range).collect::<Vec<_>>())
+        };
+        self.on_each("offsets", by_leader.keys().copied(), query).await.into_values().flatten().collect()
+    }
+
+    async fn list_offsets(
+        &self,
+        channel: &Channel,
+        partitions: &BTreeMap<&str, Vec<i32>>,
+        timestamp: i64,
+    ) -> Result<BTreeMap<TopicPartition, i64>, Error> {
+        let partition = |index: &i32| ListOffsetsPartition { partition_index: *index, timestamp, ..Default::default() };
+        let topics = partitions.iter().map(|(name, indexes)| ListOffsetsTopic {
+            name: Cow::Borrowed(*name),
+            partitions: indexes.iter().map(partition).collect(),
+            ..Default::default()
+        });
+        let timeout_ms = i32::try_from(self.timeout.as_millis()).unwrap_or(i32::MAX);
+        let request = ListOffsetsRequest { replica_id: -1, topics: topics.collect(), timeout_ms, ..Default::default() };
+        let frame = self.client.send(channel, &request).await?;
+        let mut offsets = BTreeMap::new();
+        for topic in frame.decode()?.topics {
+            for one in topic.partitions.iter().filter(|one| self.is_ok("offsets", &topic.name, one.error_code)) {
+                offsets.insert((topic.name.to_string(), one.partition_index), one.offset);
+            }
+        }
+        Ok(offsets)
+    }
+}
+
+/// Converts the error code of a response to a result.
+pub(crate) fn check_code(context: &str, error_code: i16) -> Result<(), Error> {
+    match ErrorCode::from_code(error_code).unwrap_or(ErrorCode::UnknownServerError) {
+        ErrorCode::None => Ok(()),
+        code => Err(Error::Broker { context: context.to_owned(), code, message: None }),
+    }
+}
+
+/// A sum over partitions, some of which may be unknown.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct PartialSum {
+    /// The sum of the known values, or `None` if there is none.
+    pub(crate) known: Option<u64>,
+    pub(crate) has_unknown: bool,
+}
+
+impl PartialSum {
+    pub(crate) fn of(values: impl Iterator<Item = Option<i64>>) -> PartialSum {
+        values.fold(PartialSum::default(), |sum, value| match value {
+            None => PartialSum { has_unknown: true, ..sum },
+            Some(value) => {
+                PartialSum { known: Some(sum.known.unwrap_or(0).saturating_add(value.max(0).unsigned_abs())), ..sum }
+            }
+        })
+    }
+
+    /// Returns the sum if all values are known.
+    pub(crate) fn complete(self) -> Option<u64> {
+        self.known.filter(|_| !self.has_unknown)
+    }
+
+    /// Formats the sum for a table: with `>=` if some values are unknown, and as `-` if all are.
+    pub(crate) fn format(self, format: fn(u64) -> String) -> String {
+        self.known.map_or("-".to_owned(), |sum| format!("{}{}", if self.has_unknown { ">=" } else { "" }, format(sum)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::PartialSum;
+
+    #[test]
+    fn incomplete_sum_is_marked_as_a_lower_bound() {
+        let shown = |values: &[Option<i64>]| {
+            let sum = PartialSum::of(values.iter().copied());
+            (sum.format(|sum| sum.to_string()), sum.complete())
+        };
+        assert_eq!(shown(&[Some(2), Some(3)]), ("5".to_owned(), Some(5)));
+        assert_eq!(shown(&[Some(2), None]), (">=2".to_owned(), None));
+        assert_eq!(shown(&[None]), ("-".to_owned(), None));
+    }
+}

@@ -1,0 +1,230 @@
+//! `thalweg debug bundle`: collects the state of a cluster in one archive, for a bug report.
+//!
+//! Most files are the JSON output of other commands. Each runs as a child process with a deadline, so a command that
+//! fails or hangs costs only its own file. None of them prints keys, values or headers of records.
+
+mod archive;
+
+use crate::redaction::{client_config_value, hidden_values, node_config_value, redact_text, redact_urls};
+use archive::{Archive, Collected};
+use clap::{Args, Subcommand};
+use cli_common::examples;
+use cli_common::options::ConnectionArgs;
+use cli_common::output::{self, Failure, format_bytes, format_count};
+use cli_common::progress::Progress;
+use cli_common::properties::load_properties;
+use cli_common::time::{format_millis, now_ms};
+use cli_common::units::parse_size;
+use futures_util::StreamExt;
+use serde_json::json;
+use std::ffi::OsString;
+use std::io::{self, Read, Seek, SeekFrom};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use tokio::io::AsyncReadExt;
+
+/// The files that need a connection, each with the command that prints it. Small and important files come first.
+const CLUSTER_FILES: [(&str, &str); 14] = [
+    ("cluster.json", "cluster describe"),
+    ("health.json", "cluster health"),
+    ("quorum.json", "cluster quorum"),
+    ("features.json", "cluster features"),
+    ("api-versions.json", "cluster api-versions"),
+    ("reassignments.json", "cluster moves"),
+    ("configs/broker-default.json", "config get --broker default"),
+    ("quotas.json", "quota list"),
+    ("transactions.json", "transaction list"),
+    ("topics.json", "topic list --internal"),
+    ("groups.json", "group list"),
+    ("log-dirs.json", "cluster log-dirs"),
+    ("topic-details.json", "topic describe"),
+    ("group-details.json", "group describe --why"),
+];
+const CONCURRENT_COMMANDS: usize = 4;
+/// A command is stopped after this many times `--timeout`, which applies to each of its requests.
+const TIMEOUTS_PER_COMMAND: u32 = 3;
+const MAX_STDERR_BYTES: u64 = 4_096;
+/// The range of `--max-size`. Files are held in memory until they are written.
+const MAX_SIZE_RANGE: std::ops::RangeInclusive<usize> = 1 << 10..=1 << 30;
+
+#[derive(Subcommand)]
+pub(crate) enum DebugCommand {
+    /// Collect versions, metadata, configs and diagnoses in one archive, without secrets or record data
+    #[command(after_help = examples!("thalweg debug bundle", "thalweg debug bundle --max-size 16MiB"))]
+    Bundle(BundleArgs),
+}
+
+#[derive(Args)]
+pub(crate) struct BundleArgs {
+    /// The archive to create [default: thalweg-debug-TIME.tar.gz]
+    file: Option<PathBuf>,
+    /// Also include this server.properties of a local node, and the checks of its machine
+    #[arg(long, short, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Also include the end of this log file; may be repeated
+    #[arg(long, value_name = "FILE")]
+    log: Vec<PathBuf>,
+    /// Also include the metrics at this address, which is a node's thalweg.metrics.listen; may be repeated
+    #[arg(long, value_name = "HOST:PORT")]
+    metrics: Vec<String>,
+    /// The limit for all files before compression; one file may take a quarter of it
+    #[arg(long, value_name = "SIZE", default_value = "64MiB", value_parser = parse_max_size)]
+    max_size: usize,
+    #[command(flatten)]
+    pub(crate) connection: ConnectionArgs,
+}
+
+fn parse_max_size(text: &str) -> Result<usize, String> {
+    let size = parse_size(text)?;
+    if MAX_SIZE_RANGE.contains(&size) { Ok(size) } else { Err("expected a size from 1KiB to 1GiB".to_owned()) }
+}
+
+pub(crate) async fn run(args: BundleArgs) -> Result<(), Failure> {
+    let created = format_millis(now_ms());
+    let default_name = || format!("thalweg-debug-{}.tar.gz", created.replace(['-', ':', '.'], "")).into();
+    let path = args.file.clone().unwrap_or_else(default_name);
+    let secrets = known_secrets(&args);
+    let mut archive = Archive::create(&path, args.max_size, &secrets)?;
+    let file_limit = args.max_size / 4;
+    let commands = plan_commands(&args, &mut archive).await?;
+    let progress = Progress::bar("collecting", commands.len() + args.log.len() + args.metrics.len());
+    let outputs = commands.iter().map(async |(name, words)| (name, run_command(&args, words, file_limit).await));
+    let mut outputs = futures_util::stream::iter(outputs).buffered(CONCURRENT_COMMANDS);
+    while let Some((name, collected)) = outputs.next().await {
+        archive.add(name, collected)?;
+        progress.add(1);
+    }
+    if let Some(config) = &args.config {
+        archive.add("local/server.properties", read_config(config))?;
+    }
+    for (number, address) in (1..).zip(&args.metrics) {
+        archive.add(&format!("metrics/{number}.txt"), fetch_metrics(address, file_limit).await)?;
+        progress.add(1);
+    }
+    for (number, log) in (1..).zip(&args.log) {
+        let tail = read_tail(log, file_limit.min(archive.remaining_bytes()), &secrets);
+        let name = format!("logs/{number}-{}", log.file_name().unwrap_or_default().display());
+        archive.add(&name, tail.unwrap_or_else(|error| Collected::failed(format!("{}: {error}", log.display()))))?;
+        progress.add(1);
+    }
+    drop(progress);
+    let (bytes, problems) = archive.finish(&created)?;
+    if !problems.is_empty() {
+        output::print_warning(format_args!(
+            "{} incomplete or with errors ({}); see manifest.json in the archive",
+            format_count(problems.len(), "file"),
+            problems.join(", ")
+        ));
+    }
+    output::print_result(
+        args.connection.output,
+        json!({"path": path.display().to_string(), "bytes": bytes, "problems": problems}),
+        format_args!("wrote {} ({}); review it before you share it", path.display(), format_bytes(bytes)),
+    )
+}
+
+/// Returns the secrets of the local configs, to remove them from logs and error messages. A config that cannot be read
+/// is skipped here, and reported when its own file is collected.
+fn known_secrets(args: &BundleArgs) -> Vec<String> {
+    let client = args.connection.load_client_config().unwrap_or_default();
+    let node = args.config.as_deref().and_then(|path| load_properties(path).ok()).unwrap_or_default();
+    let node = network::resolve_placeholders(&node).unwrap_or(node);
+    [hidden_values(&client, client_config_value), hidden_values(&node, node_config_value)].concat()
+}
+
+/// Returns each file's name and command. Omits the cluster's files if it is unreachable, since each would time out.
+async fn plan_commands(args: &BundleArgs, archive: &mut Archive<'_>) -> Result<Vec<(String, Vec<OsString>)>, Failure> {
+    let command = |name: &str, line: &str| (name.to_owned(), line.split(' ').map(OsString::from).collect::<Vec<_>>());
+    let mut doctor = command("doctor.json", "doctor");
+    doctor.1.extend(args.config.iter().flat_map(|path| ["--config".into(), path.into()]));
+    let _connecting = Progress::spinner("connecting");
+    match args.connection.connect().await {
+        Err(failure) => {
+            archive.add("cluster.json", Collected::failed(failure.into_message()))?;
+            Ok(vec![command("version.json", "version --client"), doctor])
+        }
+        Ok(client) => {
+            let mut commands = vec![command("version.json", "version"), doctor];
+            commands.extend(CLUSTER_FILES.map(|(name, line)| command(name, line)));
+            for id in client.metadata().brokers.keys() {
+                commands
+                    .push(command(&format!("configs/broker-{id}.json"), &format!("config get --broker {id} --all")));
+            }
+            Ok(commands)
+        }
+    }
+}
+
+/// Runs a `thalweg` command and keeps at most `limit` bytes of its output, even if it fails.
+async fn run_command(args: &BundleArgs, words: &[OsString], limit: usize) -> Collected {
+    let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
+    let child = async {
+        let mut command = tokio::process::Command::new(std::env::current_exe()?);
+        command.args(words).args(args.connection.to_args()).args(["--output", "json"]).env("NO_COLOR", "1");
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = command.kill_on_drop(true).spawn()?;
+        let (out, mut err) = child.stdout.take().zip(child.stderr.take()).expect("both streams are piped");
+        // Closing the pipe at the limit ends the command, as `head` would.
+        let read_stdout = async { out.take(limit as u64 + 1).read_to_end(&mut stdout).await };
+        let read_stderr = async {
+            (&mut err).take(MAX_STDERR_BYTES).read_to_end(&mut stderr).await?;
+            tokio::io::copy(&mut err, &mut tokio::io::sink()).await
+        };
+        tokio::try_join!(read_stdout, read_stderr)?;
+        child.wait().await
+    };
+    let deadline = args.connection.timeout() * TIMEOUTS_PER_COMMAND;
+    let failure = match tokio::time::timeout(deadline, child).await {
+        Ok(Ok(status)) => (!status.success()).then(|| status.to_string()),
+        Ok(Err(error)) => Some(format!("cannot run the command: {error}")),
+        Err(_) => Some(format!("timed out after {deadline:?}")),
+    };
+    let stderr = String::from_utf8_lossy(&stderr);
+    let messages: Vec<&str> = stderr.lines().chain(failure.as_deref()).collect();
+    let error = (!messages.is_empty()).then(|| messages.join("; "));
+    let mut collected = Collected { content: stdout, error, is_truncated: false };
+    collected.truncate(limit);
+    Collected { content: redact_urls(&collected.content), ..collected }
+}
+
+/// Reads a node's config. Comments are dropped, because they may hold old passwords.
+fn read_config(path: &Path) -> Collected {
+    let line = |(name, value): (&str, &str)| format!("{name}={}\n", node_config_value(name, value));
+    match load_properties(path) {
+        Ok(properties) => Collected::complete(properties.iter().map(line).collect::<String>().into_bytes()),
+        Err(failure) => Collected::failed(failure.into_message()),
+    }
+}
+
+async fn fetch_metrics(address: &str, limit: usize) -> Collected {
+    let url = format!("http://{address}/metrics");
+    let fetched = match hyper::Request::get(&url).body(String::new()) {
+        Ok(request) => network::fetch(None, request, limit).await.map_err(|error| error.to_string()),
+        Err(error) => Err(error.to_string()),
+    };
+    match fetched {
+        Ok(response) if response.status().is_success() => Collected::complete(redact_urls(response.body())),
+        Ok(response) => Collected::failed(format!("{url}: {}", response.status())),
+        Err(reason) => Collected::failed(format!("{url}: {reason}")),
+    }
+}
+
+/// Reads the whole lines among the last `limit` bytes of a log file.
+fn read_tail(path: &Path, limit: usize, secrets: &[String]) -> io::Result<Collected> {
+    if !path.metadata()?.is_file() {
+        return Err(io::Error::other("not a regular file"));
+    }
+    let mut file = std::fs::File::open(path)?;
+    let start = file.metadata()?.len().saturating_sub(limit as u64);
+    file.seek(SeekFrom::Start(start))?;
+    let mut tail = Vec::new();
+    file.take(limit as u64).read_to_end(&mut tail)?;
+    // Segments are also named `*.log`. Every record batch has NUL bytes, and text has none.
+    if tail.contains(&0) || path.with_extension("timeindex").exists() {
+        return Err(io::Error::other("not a text file; segments are left out because they hold record data"));
+    }
+    if start > 0 {
+        tail.drain(..tail.iter().position(|byte| *byte == b'\n').map_or(tail.len(), |at| at + 1));
+    }
+    Ok(Collected { content: redact_text(&tail, secrets), error: None, is_truncated: start > 0 })
+}

@@ -1,0 +1,246 @@
+//! `thalweg group list`.
+//!
+//! A broker lists the groups that it coordinates, so it can describe all of them in one request per group type. Thalweg
+//! adds each group's lag to the description. For other brokers, the lag is computed from the committed offsets.
+
+use crate::broker_queries::{BrokerQueries, PartialSum, check_code};
+use cli_common::options::OutputFormat;
+use cli_common::output::{self, Failure, format_thousands};
+use client::{Channel, Error, ListedGroup, TopicPartition};
+use protocol::custom_tagged_fields::GROUP_LAG;
+use protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
+use protocol::messages::describe_groups_request::DescribeGroupsRequest;
+use protocol::messages::describe_share_group_offsets_request::{
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
+};
+use protocol::messages::list_groups_request::ListGroupsRequest;
+use protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestGroup};
+use protocol::messages::share_group_describe_request::ShareGroupDescribeRequest;
+use protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
+use protocol::wire::UnknownTags;
+use serde_json::{Value, json};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+/// The first ListGroups versions that filter by state (KIP-518) and by type (KIP-848).
+const STATE_FILTER_MIN_VERSION: i16 = 4;
+const TYPE_FILTER_MIN_VERSION: i16 = 5;
+/// The first DescribeGroups version with tagged fields.
+const TAGGED_FIELDS_MIN_VERSION: i16 = 5;
+/// The OffsetFetch versions that take several groups (KIP-709) and return topic names.
+const BATCHED_OFFSET_FETCH_VERSIONS: RangeInclusive<i16> = 8..=9;
+
+/// The groups that each broker coordinates.
+type GroupsByBroker = BTreeMap<i32, Vec<ListedGroup>>;
+
+#[derive(Clone, Copy, Default)]
+struct GroupSummary {
+    members: usize,
+    /// `None` until the lag has been computed.
+    lag: Option<PartialSum>,
+    /// Whether the coordinator could only estimate the lag from above.
+    is_upper_bound: bool,
+}
+
+pub(super) async fn run(
+    queries: &BrokerQueries<'_>,
+    states: &[String],
+    types: &[String],
+    format: OutputFormat,
+) -> Result<(), Failure> {
+    let metadata = queries.client.refresh_all().await?;
+    let list = async |_: i32, channel: &Channel| list_groups(channel, states, types).await;
+    let listed = queries.on_each("groups", metadata.brokers.keys().copied(), list).await;
+    let describe = async |broker: i32, channel: &Channel| describe_groups(queries, channel, &listed[&broker]).await;
+    let described = queries.on_each("members and lags", listed.keys().copied(), describe).await;
+    let mut summaries: BTreeMap<String, GroupSummary> = described.into_values().flatten().collect();
+    compute_missing_lags(queries, &listed, &mut summaries).await;
+    let groups: BTreeMap<&str, &ListedGroup> = listed.values().flatten().map(|group| (&*group.id, group)).collect();
+    print_groups(groups.into_values(), &summaries, format)?;
+    queries.print_warnings();
+    if listed.len() < metadata.brokers.len() {
+        return Err(Failure::msg("the list is incomplete, because not every broker listed its groups"));
+    }
+    if listed.values().all(Vec::is_empty) {
+        let is_filtered = !states.is_empty() || !types.is_empty();
+        output::print_empty_notice(format, if is_filtered { "no matching groups" } else { super::NO_GROUPS_MESSAGE });
+    }
+    Ok(())
+}
+
+fn print_groups<'g>(
+    groups: impl Iterator<Item = &'g ListedGroup>,
+    summaries: &BTreeMap<String, GroupSummary>,
+    format: OutputFormat,
+) -> Result<(), Failure> {
+    let or_dash = |text: &str| if text.is_empty() { "-".to_owned() } else { text.to_owned() };
+    let mut rows = Vec::new();
+    for group in groups {
+        let summary = summaries.get(&group.id);
+        let members = summary.map(|summary| summary.members);
+        let lag = summary.and_then(|summary| summary.lag).unwrap_or_default();
+        let is_upper_bound = summary.is_some_and(|summary| summary.is_upper_bound);
+        match format {
+            OutputFormat::Json => output::print_json_line(&json!({
+                "group": group.id, "type": group.group_type, "protocol": group.protocol_type, "state": group.state,
+                "members": members, "lag": lag.complete(), "is_upper_bound": is_upper_bound,
+            }))?,
+            OutputFormat::Text => rows.push(vec![
+                group.id.clone(),
+                or_dash(&group.group_type),
+                or_dash(&group.state),
+                members.map_or("-".to_owned(), |members| members.to_string()),
+                match (is_upper_bound, lag.complete()) {
+                    (true, Some(lag)) => format!("<={}", format_thousands(lag)),
+                    (true, None) => "-".to_owned(),
+                    (false, _) => lag.format(format_thousands),
+                },
+            ]),
+        }
+    }
+    if rows.is_empty() { Ok(()) } else { output::print_table(&["GROUP", "TYPE", "STATE", "MEMBERS", "LAG"], &rows) }
+}
+
+async fn list_groups(channel: &Channel, states: &[String], types: &[String]) -> Result<Vec<ListedGroup>, Error> {
+    let names = |all: &[String]| all.iter().cloned().map(Cow::Owned).collect();
+    let request = ListGroupsRequest { states_filter: names(states), types_filter: names(types), ..Default::default() };
+    let oldest = match (states.is_empty(), types.is_empty()) {
+        (_, false) => TYPE_FILTER_MIN_VERSION,
+        (false, true) => STATE_FILTER_MIN_VERSION,
+        (true, true) => 0,
+    };
+    let version = channel.negotiate_version::<ListGroupsRequest<'_>>(oldest..=i16::MAX)?;
+    let frame = channel.send(&request, version).await?;
+    let response = frame.decode()?;
+    check_code("cannot list groups", response.error_code)?;
+    let groups = response.groups.into_iter().map(|group| ListedGroup {
+        id: group.group_id.into_owned(),
+        group_type: group.group_type.into_owned(),
+        protocol_type: group.protocol_type.into_owned(),
+        state: group.group_state.into_owned(),
+        lag: None,
+    });
+    Ok(groups.collect())
+}
+
+async fn describe_groups(
+    queries: &BrokerQueries<'_>,
+    channel: &Channel,
+    groups: &[ListedGroup],
+) -> Result<Vec<(String, GroupSummary)>, Error> {
+    let mut summaries = Vec::new();
+    // The four describe APIs have unrelated message types with the same fields.
+    macro_rules! describe {
+        ($request:ident, $ids:ident, $types:pat, $first_tagged_version:expr) => {
+            let of_type = groups.iter().filter(|group| matches!(&*group.group_type.to_ascii_lowercase(), $types));
+            let mut request =
+                $request { $ids: of_type.map(|group| Cow::from(&group.id)).collect(), ..Default::default() };
+            if !request.$ids.is_empty() {
+                let version = channel.negotiate_version::<$request<'_>>(0..=i16::MAX)?;
+                if version >= $first_tagged_version {
+                    request.unknown_tags = UnknownTags::single(GROUP_LAG, Vec::new());
+                }
+                let frame = channel.send(&request, version).await?;
+                for group in frame.decode()?.groups {
+                    if queries.is_ok("members and lags", &group.group_id, group.error_code) {
+                        let summary = summarize(group.members.len(), &group.unknown_tags);
+                        summaries.push((group.group_id.into_owned(), summary));
+                    }
+                }
+            }
+        };
+    }
+    describe!(DescribeGroupsRequest, groups, "classic" | "", TAGGED_FIELDS_MIN_VERSION);
+    describe!(ConsumerGroupDescribeRequest, group_ids, "consumer", 0);
+    describe!(ShareGroupDescribeRequest, group_ids, "share", 0);
+    describe!(StreamsGroupDescribeRequest, group_ids, "streams", 0);
+    Ok(summaries)
+}
+
+/// Reads the totals of the coordinator's lag report, if there is a valid one.
+fn summarize(members: usize, tags: &UnknownTags) -> GroupSummary {
+    let report: Value = tags.get(GROUP_LAG).and_then(|json| serde_json::from_slice(json).ok()).unwrap_or_default();
+    let has_unknown = ["unreachable", "hidden_topics"].iter().any(|name| report[name].as_u64().unwrap_or(0) > 0);
+    let lag = report["records"].as_u64().map(|records| PartialSum { known: Some(records), has_unknown });
+    GroupSummary { members, lag, is_upper_bound: report["is_upper_bound"] == true }
+}
+
+/// Computes the lag of the groups whose coordinator did not report it.
+async fn compute_missing_lags(
+    queries: &BrokerQueries<'_>,
+    listed: &GroupsByBroker,
+    summaries: &mut BTreeMap<String, GroupSummary>,
+) {
+    let missing = |is_share: bool| {
+        let mut by_broker: BTreeMap<i32, Vec<&str>> = BTreeMap::new();
+        for (broker, groups) in listed {
+            let of_type = groups.iter().filter(|group| group.group_type.eq_ignore_ascii_case("share") == is_share);
+            for group in of_type.filter(|group| summaries.get(&group.id).is_some_and(|known| known.lag.is_none())) {
+                by_broker.entry(*broker).or_default().push(&group.id);
+            }
+        }
+        by_broker
+    };
+    let (share, others) = (missing(true), missing(false));
+    let query = async |broker: i32, channel: &Channel| share_lags(queries, channel, &share[&broker]).await;
+    let share_lags = queries.on_each("lags", share.keys().copied(), query).await.into_values().flatten();
+    let query = async |broker: i32, channel: &Channel| committed_offsets(queries, channel, &others[&broker]).await;
+    let committed: Vec<_> =
+        queries.on_each("lags", others.keys().copied(), query).await.into_values().flatten().collect();
+    let partitions = committed.iter().flat_map(|(_, offsets)| offsets.keys().cloned()).collect();
+    let ranges = queries.offset_ranges(&partitions).await;
+    let lags = committed.into_iter().map(|(group, offsets)| {
+        let lags = offsets.iter().map(|(one, offset)| ranges.get(one).map(|(start, end)| end - offset.max(start)));
+        (group, PartialSum::of(lags))
+    });
+    for (group, lag) in lags.chain(share_lags) {
+        summaries.entry(group).and_modify(|summary| summary.lag = Some(lag));
+    }
+}
+
+async fn committed_offsets(
+    queries: &BrokerQueries<'_>,
+    channel: &Channel,
+    groups: &[&str],
+) -> Result<Vec<(String, BTreeMap<TopicPartition, i64>)>, Error> {
+    let groups = groups.iter().map(|id| OffsetFetchRequestGroup {
+        group_id: Cow::from(*id),
+        topics: None,
+        ..Default::default()
+    });
+    let request = OffsetFetchRequest { groups: groups.collect(), ..Default::default() };
+    let version = channel.negotiate_version::<OffsetFetchRequest<'_>>(BATCHED_OFFSET_FETCH_VERSIONS)?;
+    let frame = channel.send(&request, version).await?;
+    let mut found = Vec::new();
+    for group in frame.decode()?.groups.iter().filter(|one| queries.is_ok("lags", &one.group_id, one.error_code)) {
+        let mut offsets = BTreeMap::new();
+        for topic in &group.topics {
+            let committed = topic.partitions.iter().filter(|one| one.committed_offset >= 0);
+            offsets.extend(committed.map(|one| ((topic.name.to_string(), one.partition_index), one.committed_offset)));
+        }
+        found.push((group.group_id.to_string(), offsets));
+    }
+    Ok(found)
+}
+
+async fn share_lags(
+    queries: &BrokerQueries<'_>,
+    channel: &Channel,
+    groups: &[&str],
+) -> Result<Vec<(String, PartialSum)>, Error> {
+    let groups = groups.iter().map(|id| DescribeShareGroupOffsetsRequestGroup {
+        group_id: Cow::from(*id),
+        topics: None,
+        ..Default::default()
+    });
+    let request = DescribeShareGroupOffsetsRequest { groups: groups.collect(), ..Default::default() };
+    let frame = queries.client.send(channel, &request).await?;
+    let mut found = Vec::new();
+    for group in frame.decode()?.groups.iter().filter(|one| queries.is_ok("lags", &one.group_id, one.error_code)) {
+        let partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
+        let lags = partitions.map(|one| (one.error_code == 0 && one.lag >= 0).then_some(one.lag));
+        found.push((group.group_id.to_string(), PartialSum::of(lags)));
+    }
+    Ok(found)
+}

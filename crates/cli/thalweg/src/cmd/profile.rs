@@ -1,0 +1,194 @@
+//! `thalweg profile`: manages the named client configurations of [`cli_common::profiles`].
+
+use crate::redaction::client_config_value;
+use clap::{Args, Subcommand};
+use cli_common::examples;
+use cli_common::options::{OutputArgs, OutputFormat, parse_name_value};
+use cli_common::output::{self, Failure, print_result};
+use cli_common::profiles::Profiles;
+use cli_common::properties::load_properties;
+use config::Properties;
+use network::ClientSecurity;
+use serde_json::{Map, Value, json};
+use std::path::PathBuf;
+
+const BOOTSTRAP_SERVERS: &str = "bootstrap.servers";
+const SCHEMA_REGISTRY_URL: &str = "schema.registry.url";
+
+#[derive(Subcommand)]
+pub(crate) enum ProfileCommand {
+    /// Save a cluster's addresses and client config under a name
+    #[command(after_help = examples!(
+        "thalweg profile create local -b localhost:9092",
+        "thalweg profile create prod -b kafka-1:9093 --schema-registry https://registry:8081",
+    ))]
+    Create(CreateArgs),
+    /// List profiles
+    #[command(alias = "ls", after_help = examples!("thalweg profile list"))]
+    List(OutputArgs),
+    /// Select the profile that commands use by default
+    #[command(after_help = examples!("thalweg profile use local", "thalweg profile use --none"))]
+    Use {
+        /// The profile
+        #[arg(required_unless_present = "none")]
+        name: Option<String>,
+        /// Use no profile by default
+        #[arg(long, conflicts_with = "name")]
+        none: bool,
+        #[command(flatten)]
+        format: OutputArgs,
+    },
+    /// Show a profile's settings, without its secrets
+    #[command(aliases = ["describe", "print"], after_help = examples!("thalweg profile show prod"))]
+    Show {
+        /// The profile [default: the current profile]
+        name: Option<String>,
+        #[command(flatten)]
+        format: OutputArgs,
+    },
+    /// Delete a profile
+    #[command(alias = "rm", after_help = examples!("thalweg profile delete prod"))]
+    Delete {
+        /// The profile
+        name: String,
+        #[command(flatten)]
+        format: OutputArgs,
+    },
+}
+
+#[derive(Args)]
+pub(crate) struct CreateArgs {
+    /// The profile's name
+    name: String,
+    /// Bootstrap brokers, as comma-separated HOST:PORT pairs [default: bootstrap.servers of --command-config]
+    #[arg(long, short, aliases = ["bootstrap-server", "bootstrap-servers", "brokers"], value_name = "HOST:PORT")]
+    bootstrap: Option<String>,
+    /// Copy the settings of this client config file, such as security.protocol, ssl.* and sasl.*
+    #[arg(long, value_name = "FILE")]
+    command_config: Option<PathBuf>,
+    /// Set a client config; may be repeated. Other users can see a command line, so put passwords in --command-config
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_name_value)]
+    set: Vec<(String, String)>,
+    /// The URL of the cluster's schema registry
+    #[arg(long, value_name = "URL")]
+    schema_registry: Option<String>,
+    /// Replace the profile if it exists
+    #[arg(long)]
+    replace: bool,
+    #[command(flatten)]
+    format: OutputArgs,
+}
+
+pub(crate) fn run(command: ProfileCommand) -> Result<(), Failure> {
+    let profiles = Profiles::require()?;
+    match command {
+        ProfileCommand::Create(args) => create(&profiles, &args),
+        ProfileCommand::List(format) => list(&profiles, format.output),
+        ProfileCommand::Use { name, format, .. } => {
+            profiles.set_current(name.as_deref())?;
+            let is_set = |variable: &&str| std::env::var_os(variable).is_some_and(|value| !value.is_empty());
+            for variable in
+                ["THALWEG_BOOTSTRAP", "THALWEG_PROFILE", "THALWEG_COMMAND_CONFIG"].into_iter().filter(is_set)
+            {
+                output::print_warning(format_args!("{variable} is set, and takes precedence over the current profile"));
+            }
+            let sentence =
+                name.as_ref().map_or("no profile is current".to_owned(), |name| format!("using profile {name}"));
+            print_result(format.output, json!({"current": name}), sentence)
+        }
+        ProfileCommand::Show { name, format } => {
+            let none = || Failure::msg("no profile is current; name one, or run `thalweg profile use NAME`");
+            show(&profiles, &name.or(profiles.current()?).ok_or_else(none)?, format.output)
+        }
+        ProfileCommand::Delete { name, format } => {
+            profiles.delete(&name)?;
+            print_result(
+                format.output,
+                json!({"profile": name, "deleted": true}),
+                format_args!("deleted profile {name}"),
+            )
+        }
+    }
+}
+
+fn create(profiles: &Profiles, args: &CreateArgs) -> Result<(), Failure> {
+    let (name, path) = (&args.name, profiles.path(&args.name)?);
+    if path.exists() && !args.replace {
+        return Err(Failure::msg(format!("profile {name} already exists; add --replace to overwrite it")));
+    }
+    let mut given = args.command_config.as_deref().map(load_properties).transpose()?.unwrap_or_default();
+    args.set.iter().for_each(|(name, value)| given.set(name, value));
+    args.bootstrap.iter().for_each(|addresses| given.set(BOOTSTRAP_SERVERS, addresses));
+    args.schema_registry.iter().for_each(|url| given.set(SCHEMA_REGISTRY_URL, url));
+    let settings = with_absolute_paths(&given)?;
+    validate(&settings).map_err(|reason| Failure::msg(format!("cannot create profile {name}: {reason}")))?;
+    profiles.save(name, &settings)?;
+    print_result(
+        args.format.output,
+        json!({"profile": name, "created": true, "path": path.display().to_string()}),
+        format_args!("created profile {name}; select it with `--profile {name}` or `thalweg profile use {name}`"),
+    )
+}
+
+/// Makes the paths of key stores and trust stores absolute, so that the profile works in any directory.
+fn with_absolute_paths(given: &Properties) -> Result<Properties, Failure> {
+    let mut settings = given.clone();
+    for (name, path) in given.iter().filter(|(name, path)| name.ends_with(".location") && !path.starts_with("${")) {
+        let path = std::path::absolute(path).map_err(|error| Failure::msg(format!("invalid {name}: {error}")))?;
+        settings.set(name, path.display().to_string());
+    }
+    Ok(settings)
+}
+
+fn validate(settings: &Properties) -> Result<(), String> {
+    let settings = network::resolve_placeholders(settings).map_err(|error| error.to_string())?;
+    let addresses = settings.get(BOOTSTRAP_SERVERS).ok_or("it has no bootstrap servers; add -b HOST:PORT")?;
+    let has_port = |address: &&str| address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+    if let Some(invalid) = addresses.split(',').map(str::trim).find(|address| !has_port(address)) {
+        return Err(format!("`{}` is not HOST:PORT", invalid.escape_debug()));
+    }
+    if settings.get(SCHEMA_REGISTRY_URL).is_some_and(|url| !url.starts_with("http://") && !url.starts_with("https://"))
+    {
+        return Err("the URL of the schema registry must start with http:// or https://".to_owned());
+    }
+    ClientSecurity::read(&|name| settings.get(name).map(str::to_owned)).map(drop).map_err(|error| error.to_string())
+}
+
+fn list(profiles: &Profiles, format: OutputFormat) -> Result<(), Failure> {
+    let (names, current) = (profiles.names()?, profiles.current()?);
+    if names.is_empty() {
+        output::print_empty_notice(
+            format,
+            "no profiles yet; create one with `thalweg profile create NAME -b HOST:PORT`",
+        );
+    }
+    let mut rows = Vec::new();
+    for name in names {
+        let settings = profiles.load(&name)?;
+        let shown = |name: &str| settings.get(name).map(|value| client_config_value(name, value));
+        let protocol = shown("security.protocol").unwrap_or_else(|| "PLAINTEXT".to_owned());
+        let (bootstrap, is_current) = (shown(BOOTSTRAP_SERVERS), current.as_ref() == Some(&name));
+        match format {
+            OutputFormat::Json => output::print_json_line(&json!({
+                "profile": name, "current": is_current, "bootstrap": bootstrap, "security_protocol": protocol,
+                "schema_registry": shown(SCHEMA_REGISTRY_URL),
+            }))?,
+            OutputFormat::Text => {
+                let current = if is_current { "yes" } else { "no" };
+                rows.push(vec![name, current.to_owned(), protocol, bootstrap.unwrap_or_else(|| "-".to_owned())]);
+            }
+        }
+    }
+    if rows.is_empty() { Ok(()) } else { output::print_table(&["PROFILE", "CURRENT", "SECURITY", "BOOTSTRAP"], &rows) }
+}
+
+fn show(profiles: &Profiles, name: &str, format: OutputFormat) -> Result<(), Failure> {
+    let (settings, path) = (profiles.load(name)?, profiles.path(name)?.display().to_string());
+    let shown = settings.iter().map(|(name, value)| (name.to_owned(), client_config_value(name, value)));
+    if format == OutputFormat::Json {
+        let settings: Map<String, Value> = shown.map(|(name, value)| (name, value.into())).collect();
+        return output::print_json_line(&json!({"profile": name, "path": path, "settings": settings}));
+    }
+    output::print_line(format_args!("profile {name}, stored in {path}"))?;
+    output::print_table(&["NAME", "VALUE"], &shown.map(|(name, value)| vec![name, value]).collect::<Vec<_>>())
+}
