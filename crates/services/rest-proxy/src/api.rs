@@ -39,6 +39,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     v2_endpoint("GET", "/topics/{topic}/partitions/{partition}", "Shows a partition").with_response("Anything", V2_JSON),
     v2_endpoint("POST", "/topics/{topic}/partitions/{partition}", "Produces records to one partition").with_request_body("Records", EMBEDDED_CONTENT_TYPES).with_response("Offsets", V2_JSON),
     v2_endpoint("GET", "/topics/{topic}/partitions/{partition}/offsets", "Shows a partition's start and end offsets").with_response("Anything", V2_JSON),
+    v2_endpoint("GET", "/topics/{topic}/partitions/{partition}/records", "Reads records from an offset or a timestamp, without a consumer instance").with_query_params(&["offset", "timestamp:integer", "count:integer", "max_bytes:integer", "timeout:integer", "isolation_level", "format"]).with_response("RecordPage", EMBEDDED_CONTENT_TYPES),
     v2_endpoint("POST", "/consumers/{group}", "Creates a consumer instance").with_request_body("Consumer", V2_JSON).with_response("Anything", V2_JSON),
     v2_endpoint("DELETE", "/consumers/{group}/instances/{instance}", "Deletes a consumer instance"),
     v2_endpoint("GET", "/consumers/{group}/instances/{instance}/records", "Fetches records").with_query_params(&["timeout:integer", "max_bytes:integer"]).with_response("Anything", EMBEDDED_CONTENT_TYPES),
@@ -118,6 +119,13 @@ pub(crate) fn openapi_document() -> Value {
         "Offsets": object(json!({
             "offsets": list(object(json!({"partition": number, "offset": number, "error_code": number, "error": text}))),
             "key_schema_id": number, "value_schema_id": number,
+        })),
+        "RecordPage": object(json!({
+            "records": list(object(json!({
+                "topic": text, "key": {}, "value": {}, "partition": number, "offset": number, "timestamp": number,
+                "headers": list(header.clone()),
+            }))),
+            "next_offset": number, "beginning_offset": number, "end_offset": number,
         })),
         "Consumer": object(json!({
             "name": text, "format": text, "auto.offset.reset": text, "auto.commit.enable": {}, "fetch.min.bytes": {},

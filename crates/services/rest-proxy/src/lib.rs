@@ -8,6 +8,7 @@ mod api;
 mod consumers;
 mod entity;
 mod events;
+mod partition_read;
 mod produce;
 mod reply;
 mod v2;
@@ -24,7 +25,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::sync::{Mutex, OnceCell};
+use tokio::sync::{Mutex, OnceCell, Semaphore};
 
 /// Runs the REST proxy on `listener` until the listener fails. Must run inside a `LocalSet`.
 pub async fn serve(listener: Listener, cluster: ClusterConnectionConfig, auth_config: AuthConfig) -> std::io::Error {
@@ -32,7 +33,8 @@ pub async fn serve(listener: Listener, cluster: ClusterConnectionConfig, auth_co
     let address = listener.address().to_string();
     let users = AuthenticatedUsers::new(SERVICE_NAME, "RestProxy", auth_config, listener.is_remotely_reachable());
     let client = schema_registry::connect(cluster, SERVICE_NAME).await;
-    let shared = Rc::new(SharedState { client, schemas: OnceCell::new(), reader: Mutex::default(), address });
+    let reads = Semaphore::new(partition_read::MAX_READS);
+    let shared = Rc::new(SharedState { client, schemas: OnceCell::new(), reader: Mutex::default(), reads, address });
     let service = Rc::new(RestProxyService { users, shared, proxies: RefCell::default() });
     http_server::serve(listener, move |request| handle_request(Rc::clone(&service), request)).await
 }
@@ -62,6 +64,7 @@ impl RestProxyService {
             user,
             producer: OnceCell::new(),
             consumers: ConsumerInstances::default(),
+            reads: Semaphore::new(partition_read::MAX_READS_PER_USER),
         });
         proxies.insert(name, Rc::clone(&proxy));
         proxy
@@ -75,6 +78,8 @@ struct SharedState {
     schemas: OnceCell<SchemaStore>,
     /// The decoder for schema-encoded records.
     reader: Mutex<SchemaRecordDecoder>,
+    /// Limits the concurrent stateless reads of all users.
+    reads: Semaphore,
     address: String,
 }
 
@@ -87,6 +92,8 @@ pub(crate) struct UserProxy {
     /// The user's producer, created when the first record is produced.
     producer: OnceCell<Producer>,
     consumers: ConsumerInstances,
+    /// Limits the user's concurrent stateless reads.
+    reads: Semaphore,
 }
 
 impl UserProxy {
@@ -144,6 +151,9 @@ async fn route(proxy: Rc<UserProxy>, mut request: Request) -> Response {
     }
     if path == ["openapi.json"] {
         return Reply::ok(api::openapi_document()).into_response();
+    }
+    if let ["topics", topic, "partitions", partition, "records"] = path.as_slice() {
+        return partition_read::handle_request(&proxy, topic, partition, &request).await;
     }
     if let ["v3", rest @ ..] = path.as_slice() {
         if let ["clusters", cluster, "topics", topic, "records"] = rest {

@@ -61,6 +61,10 @@ impl ProxyError {
         self.0.code
     }
 
+    pub(crate) fn message(&self) -> &str {
+        &self.0.message
+    }
+
     pub(crate) fn status(&self) -> u16 {
         self.0.status()
     }

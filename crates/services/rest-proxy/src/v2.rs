@@ -41,6 +41,12 @@ struct V2Request<'a> {
     body: Vec<u8>,
 }
 
+/// Returns the first content type in an `Accept` header that selects a record format, and that format.
+pub(crate) fn accepted_format(accept: &str) -> Option<(&'static str, Format)> {
+    let mut names = accept.split(',').map(|name| name.split(';').next().unwrap_or_default().trim());
+    names.find_map(|name| EMBEDDED_FORMATS.iter().find(|(known, _)| *known == name).copied())
+}
+
 pub(crate) async fn handle_request(proxy: &UserProxy, path: &[&str], mut request: Request) -> Reply {
     let bare = |text: Option<&str>| text.and_then(|text| text.split(';').next()).unwrap_or_default().trim().to_owned();
     let (sent, accept) = (bare(request.content_type()), request.accept_header().unwrap_or_default().to_owned());
@@ -60,7 +66,7 @@ pub(crate) async fn handle_request(proxy: &UserProxy, path: &[&str], mut request
         method: request.method.clone(),
         query: request.query.clone(),
         body_format: embedded(&sent).map(|(_, format)| format),
-        accepted_format: accept.split(',').find_map(|name| embedded(&bare(Some(name)))),
+        accepted_format: accepted_format(&accept),
         body,
     };
     let reads_records = matches!(path, ["consumers", _, "instances", _, "records"]);

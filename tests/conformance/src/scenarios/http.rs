@@ -92,6 +92,13 @@ const CONSOLE_REQUESTS: [(&str, &str, ContentTypeAndBody, &str); 7] = [
     ("admin:a:dmin", "/api/topics", Some(("application/json", r#"{"name": "forged"}"#)), "403"),
 ];
 
+/// GET requests to the REST proxy: the user, path and expected status. alice may only write to `rides`.
+const PROXY_READS: [(&str, &str, &str); 3] = [
+    ("alice:ali", "/topics/fares", "403"),
+    ("alice:ali", "/topics/rides/partitions/0/records?offset=end", "403"),
+    ("admin:a:dmin", "/topics/rides/partitions/0/records", "200"),
+];
+
 /// Returns the HTTP status of a request to a service whose certificate is signed by `ca`. `user` is either a name and
 /// password, or `Bearer` and a token.
 fn http_status(
@@ -218,10 +225,10 @@ pub(super) fn services_use_cluster_auth(context: &ScenarioContext<'_>) -> Result
         ("admin:a:dmin", &registry, fares, schema, "200"),
         ("admin:a:dmin", &registry, "/subjects", None, "200"),
         ("alice:ali", &proxy, "/topics/rides", records, "200"),
-        ("alice:ali", &proxy, "/topics/fares", None, "403"),
         ("admin:a:dmin", &proxy, "/topics/fares", records, "200"),
     ]
     .into_iter()
+    .chain(PROXY_READS.map(|(user, path, status)| (user, &proxy, path, None, status)))
     .chain(CONSOLE_REQUESTS.map(|(user, path, body, status)| (user, &console, path, body, status)))
     {
         let output = http_status(user, address, path, body, &ca)?;
