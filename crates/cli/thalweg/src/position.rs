@@ -27,6 +27,13 @@ pub(crate) fn parse_position(text: &str) -> Result<OffsetPosition, String> {
         "latest" | "end" | "newest" => return Ok(OffsetPosition::At(Start::Latest)),
         _ => {}
     }
+    // In rpk, these forms mean an offset relative to the start, and a time in seconds.
+    if text.starts_with('+') {
+        return Err(format!("a position cannot start with `+`; expected one of: {POSITION_FORMATS}"));
+    }
+    if text.strip_prefix('@').is_some_and(|time| time.len() == 10 && time.parse::<u64>().is_ok()) {
+        return Err(format!("a time after `@` is in milliseconds; if this one is in seconds, write {text}000"));
+    }
     match text.parse::<i64>() {
         Ok(offset @ 0..) => return Ok(OffsetPosition::At(Start::Offset(offset))),
         Ok(last) => return Ok(OffsetPosition::BeforeEnd(last.saturating_neg())),
@@ -114,7 +121,7 @@ mod tests {
         for hour in ["1h", "-1h", "@-1h", "PT1H", "60m"] {
             assert_eq!(parse_position(hour), Ok(OffsetPosition::MillisAgo(3_600_000)), "{hour}");
         }
-        assert!(parse_position("yesterday").is_err());
+        assert!(["yesterday", "+5", "+1h", "@1795514400"].iter().all(|text| parse_position(text).is_err()));
     }
 
     #[test]

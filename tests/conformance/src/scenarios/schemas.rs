@@ -93,11 +93,11 @@ pub(super) fn all_clients_interoperate(context: &ScenarioContext<'_>) -> Result<
         thalweg(&format!(
             "produce {topic} --value-schema {topic}-value <<'END'\n{{\"city\":\"thalweg\",\"km\":7}}\nEND"
         ))?;
-        let ours = thalweg(&format!("consume {topic} --decode"))?;
+        let ours = thalweg(&format!("consume {topic}"))?;
         ensure(ours.lines().eq(expected_records(&clients, &topic)), || {
             format!("unexpected records in {topic}: {ours}")
         })?;
-        let stored = thalweg(&format!("consume {topic} -o json"))?;
+        let stored = thalweg(&format!("consume {topic} --raw -o json"))?;
         let stored: Result<String, TestError> =
             stored.lines().map(|line| Ok(format!("{topic} {}\n", value_hex(line)?))).collect();
         lines.insert(topic, stored?);
@@ -161,7 +161,7 @@ pub(super) fn python_and_cli_interoperate(context: &ScenarioContext<'_>) -> Resu
     let theirs = FORMATS.map(|format| format!("theirs-{format}"));
     peer("write", &theirs).context("producing with Python")?;
     for topic in &theirs {
-        let read = thalweg(&format!("consume {topic} --decode"))?;
+        let read = thalweg(&format!("consume {topic}"))?;
         ensure(read == "{\"city\":\"lagos\",\"km\":7}\n", || format!("unexpected records in {topic}: {read}"))?;
     }
     let ours = FORMATS.map(|format| format!("ours-{format}"));
@@ -219,7 +219,7 @@ pub(super) fn topic_schema_validation(context: &ScenarioContext<'_>) -> Result<(
     ensure(is_reported, || {
         format!("a record with another subject's schema: {}; {}", rejected.status, rejected.stderr)
     })?;
-    let read = well("consume rides-avro --decode")?;
+    let read = well("consume rides-avro")?;
     ensure(read == "{\"city\":\"lagos\",\"km\":7}\n", || format!("the topic contains {read}"))?;
     let described = well("topic describe rides-avro")?;
     ensure(described.contains("values are AVRO: id 1, version 1 of rides-avro-value"), || described)?;

@@ -3,8 +3,8 @@
 mod consume_loop;
 mod print;
 mod share_group;
+mod until;
 
-use crate::cmd::produce::unescape;
 use crate::cmd::schema::records::DecodeArgs;
 use crate::position::{OffsetPosition, parse_position};
 use clap::{Args, ValueEnum};
@@ -13,7 +13,10 @@ use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::Failure;
 use client::Isolation;
 use consume_loop::ConsumeLoop;
-use print::{LinePrefixOptions, RecordPrinter};
+use print::{Layout, RecordPrinter};
+use record_filter::filter::RecordFilter;
+use std::sync::Arc;
+use until::{Until, parse_until};
 
 /// Number of output bytes buffered before writing.
 const OUTPUT_BUFFER_BYTES: usize = 256 * 1024;
@@ -25,8 +28,9 @@ const OUTPUT_BUFFER_BYTES: usize = 256 * 1024;
     "thalweg consume 'ri.*' -p 0 --from -5 --format '%t %o %k %s\\n'",
     "thalweg consume rides -g billing",
     "thalweg consume rides --share workers",
-    "thalweg consume rides --decode -n 10",
-    "thalweg consume rides -o json -n 3 | thalweg produce copy -i json",
+    "thalweg consume rides --from 2h --until 1h",
+    "thalweg consume rides --filter 'value.km > 5 and key != null' -n 10 -o json",
+    "thalweg consume rides --raw -o json -n 3 | thalweg produce copy -i json",
 ))]
 pub(crate) struct ConsumeArgs {
     /// Topic names or patterns, such as 'rides.*'
@@ -37,26 +41,34 @@ pub(crate) struct ConsumeArgs {
     partition: Vec<i32>,
     /// Where to start: earliest, latest, an offset, -N for the last N of each partition, a duration ago such as 1h, or
     /// a time such as 2026-11-24T10:00Z or @1795514400000
-    #[arg(long, short, alias = "offset", default_value = "earliest", value_parser = parse_position, allow_hyphen_values = true)]
+    #[arg(long, alias = "offset", default_value = "earliest", value_parser = parse_position, allow_hyphen_values = true)]
     from: OffsetPosition,
+    /// Where to stop in each partition, without printing the record there: end, an offset, -N, a duration ago, a time,
+    /// or a duration from now such as +30s. Add --follow to wait for an offset or a time that is not reached yet
+    #[arg(long, value_name = "POSITION", value_parser = parse_until, allow_hyphen_values = true)]
+    until: Option<Until>,
+    /// Print only the records that match, such as "value.km > 5 and key contains 'la'". --count counts the matches, and
+    /// a group also commits the records that did not match
+    #[arg(long, alias = "where", value_name = "EXPRESSION", value_parser = parse_filter)]
+    filter: Option<Arc<RecordFilter>>,
     /// Consume as a member of this group: resume from its committed offsets, and commit the offsets of printed records.
     /// --from applies only to partitions with no committed offset
-    #[arg(long, short, conflicts_with = "partition")]
+    #[arg(long, short, short_alias = 'G', conflicts_with = "partition")]
     group: Option<String>,
     /// Consume as a member of this share group: each record goes to one member and is acknowledged once printed. A new
     /// group starts at its share.auto.offset.reset
     #[arg(long, value_name = "GROUP", conflicts_with_all = ["group", "partition", "from", "isolation"])]
     share: Option<String>,
     /// Stop after this many records
-    #[arg(long, short = 'n', aliases = ["num", "max-messages"])]
+    #[arg(long, short = 'n', short_alias = 'c', aliases = ["num", "max-messages"], value_parser = parse_count)]
     count: Option<u64>,
     /// Keep waiting for new records; with --timeout, stop when none arrive within the timeout [default: stop at the
     /// current end offsets]
     #[arg(long, short = 'F')]
     follow: bool,
-    /// Output format: %t topic, %p partition, %o offset, %k key, %s value, %T timestamp, %h headers, %% and \n \t
-    /// [default: %s\n]
-    #[arg(long, value_name = "TEXT", conflicts_with_all = ["print_key", "print_headers"])]
+    /// Output format: %t topic, %p partition, %o offset, %k key, %s or %v value, %K and %S their sizes, %T or %d
+    /// timestamp, %h headers, %% and \n \t [default: %s\n]
+    #[arg(long, short, value_name = "TEXT", conflicts_with_all = ["print_key", "print_headers", "key_separator"])]
     format: Option<String>,
     /// Print the key before the value
     #[arg(long, short = 'k')]
@@ -64,9 +76,9 @@ pub(crate) struct ConsumeArgs {
     /// Print the headers first, as NAME=VALUE,NAME=VALUE
     #[arg(long, short = 'H')]
     print_headers: bool,
-    /// Separator between headers, key and value
-    #[arg(long, default_value = "\\t", value_name = "TEXT")]
-    key_separator: String,
+    /// Separator between headers, key and value; implies --print-key unless --print-headers is given [default: \t]
+    #[arg(long, short = 'K', value_name = "TEXT")]
+    key_separator: Option<String>,
     /// Whether to show records of open and aborted transactions
     #[arg(long, alias = "isolation-level", value_enum, default_value_t = IsolationArg::ReadUncommitted)]
     isolation: IsolationArg,
@@ -86,6 +98,16 @@ enum IsolationArg {
     ReadCommitted,
 }
 
+fn parse_filter(text: &str) -> Result<Arc<RecordFilter>, String> {
+    RecordFilter::parse(text).map(Arc::new).map_err(|error| error.to_string())
+}
+
+/// Parses a record count. Zero is rejected, because it means no limit in rpk.
+fn parse_count(text: &str) -> Result<u64, String> {
+    let count = text.parse().ok().filter(|count| *count > 0);
+    count.ok_or_else(|| "expected a number of at least 1; omit the option to read all records".to_owned())
+}
+
 impl ConsumeArgs {
     fn isolation(&self) -> Isolation {
         match self.isolation {
@@ -94,24 +116,42 @@ impl ConsumeArgs {
         }
     }
 
-    fn printer(&self) -> Result<RecordPrinter, Failure> {
+    fn layout(&self) -> Result<Layout, Failure> {
+        let separator = self.key_separator.as_deref();
+        let has_text_option = self.format.is_some() || self.print_key || self.print_headers || separator.is_some();
         match (self.connection.output, &self.format) {
-            (OutputFormat::Json, _) => Ok(RecordPrinter::json()),
-            (OutputFormat::Text, Some(format)) => RecordPrinter::from_format(format).map_err(Failure::msg),
-            (OutputFormat::Text, None) => Ok(RecordPrinter::for_lines(&LinePrefixOptions {
-                show_headers: self.print_headers,
-                key: self.print_key,
-                separator: &unescape(&self.key_separator),
-            })),
+            (OutputFormat::Json, _) if has_text_option => Err(Failure::msg(
+                "--output json always prints keys and headers: omit --format, --print-key, --print-headers and \
+                 --key-separator",
+            )),
+            (OutputFormat::Json, _) => Ok(Layout::Json { nests_values: !self.decoding.raw }),
+            (OutputFormat::Text, Some(format)) => Layout::from_format(format).map_err(Failure::msg),
+            (OutputFormat::Text, None) => {
+                let has_key = self.print_key || (separator.is_some() && !self.print_headers);
+                Ok(Layout::for_lines(self.print_headers, has_key, separator.unwrap_or("\t")))
+            }
         }
     }
 }
 
-pub(crate) async fn run(command: ConsumeArgs) -> Result<(), Failure> {
+pub(crate) async fn run(mut command: ConsumeArgs) -> Result<(), Failure> {
+    if command.share.is_some() && (command.filter.is_some() || command.until.is_some()) {
+        return Err(Failure::msg(
+            "--filter and --until cannot be used with --share: a share group delivers each record to one member, so \
+             the records that this member skips would be lost",
+        ));
+    }
+    command.follow |= matches!(command.until, Some(Until::MillisFromNow(_)));
+    let layout = command.layout()?;
     let client = command.connection.connect().await?;
-    let printer = command.printer()?.with_decoder(command.decoding.build_decoder(&client).await?);
+    let mut printer = RecordPrinter {
+        layout,
+        decoder: command.decoding.build_decoder(&command.connection, &client)?,
+        filter: command.filter.clone(),
+        requires_registry: command.filter.is_some() && command.group.is_some(),
+    };
     match &command.share {
-        Some(group) => share_group::run(&client, &command, group, &printer).await,
-        None => ConsumeLoop::start(&client, &command).await?.run(&printer).await,
+        Some(group) => share_group::run(&client, &command, group, &mut printer).await,
+        None => ConsumeLoop::start(&client, &command).await?.run(&mut printer).await,
     }
 }

@@ -6,14 +6,15 @@
 mod json;
 mod producer_options;
 
-use crate::cmd::schema::records::{EncodeArgs, RecordEncoder};
+use crate::cmd::schema::records::{EncodeArgs, Field, RecordEncoder};
 use clap::{Args, ValueEnum};
 use cli_common::examples;
-use cli_common::options::{ConnectionArgs, OutputFormat, parse_name_value};
+use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure, ProgressReporter};
 use cli_common::signals::ShutdownSignals;
 use cli_common::time::now_ms;
 use client::{Producer, ProducerOptions, ProducerRecord, TransactionOptions};
+pub(crate) use json::is_hex_object;
 pub(crate) use producer_options::ProducerArgs;
 use record::Header;
 use serde_json::json;
@@ -36,28 +37,29 @@ const MAX_LINE_BYTES: usize = 256 * 1024 * 1024;
 
 #[derive(Args)]
 #[command(after_help = examples!(
-    "seq 1 1000 | thalweg produce rides",
-    "echo 'berlin:17' | thalweg produce rides -k : -H source=meter -z zstd",
-    "thalweg consume rides -o json | thalweg produce copy -i json -p same",
+    "seq 1 1000 | thalweg produce orders",
+    "echo 17 | thalweg produce orders -k berlin",
+    "echo 'berlin:17' | thalweg produce orders -K : -H source=meter -z zstd",
+    "thalweg consume orders -o json | thalweg produce copy -i json -p same",
     "echo '{\"city\":\"berlin\"}' | thalweg produce users --value-schema ride.avsc",
 ))]
 pub(crate) struct ProduceArgs {
     /// The topic
     topic: String,
-    /// Input file; `-` for standard input
+    /// Input file, with one record per line; `-` for standard input
     #[arg(default_value = "-")]
     file: PathBuf,
     /// Input format
     #[arg(long, short, value_enum, default_value_t = InputFormat::Text)]
     input: InputFormat,
-    /// Separator between key and value (`\t` for a tab); a line without it has no key
-    #[arg(long, short, value_name = "TEXT")]
-    key_separator: Option<String>,
-    /// Key for every record
-    #[arg(long, value_name = "TEXT", conflicts_with = "key_separator")]
+    /// Key for every record; with --key-separator, for the lines without the separator
+    #[arg(long, short, value_name = "TEXT", allow_negative_numbers = true)]
     key: Option<String>,
-    /// Header to append to every record; may be repeated
-    #[arg(long, short = 'H', value_name = "NAME=VALUE", value_parser = parse_name_value)]
+    /// Split each line into key and value at this separator (`\t` for a tab)
+    #[arg(long, short = 'K', value_name = "TEXT")]
+    key_separator: Option<String>,
+    /// Header to append to every record, as NAME=VALUE or NAME:VALUE; may be repeated
+    #[arg(long, short = 'H', value_name = "NAME=VALUE", value_parser = parse_header)]
     header: Vec<(String, String)>,
     /// Send all records to this partition; with --input json, `same` keeps each record's original partition [default:
     /// by key]
@@ -67,8 +69,8 @@ pub(crate) struct ProduceArgs {
     encoding: EncodeArgs,
     #[command(flatten)]
     producer_args: ProducerArgs,
-    /// An empty value becomes a tombstone (with --key-separator)
-    #[arg(long)]
+    /// Send empty values as null (tombstones), and empty keys too
+    #[arg(long, short = 'Z', alias = "tombstone")]
     tombstones: bool,
     /// Send all records in one transaction, so read_committed consumers see all or none
     #[arg(long)]
@@ -84,6 +86,8 @@ enum InputFormat {
     Text,
     /// A JSON object with key, value, headers and timestamp, as printed by `thalweg consume --output json`
     Json,
+    /// The whole input is the value of one record
+    Whole,
 }
 
 /// The target partition.
@@ -102,28 +106,52 @@ fn parse_target_partition(text: &str) -> Result<TargetPartition, String> {
     }
 }
 
+/// Parses a header as kcat (`NAME=VALUE`) or rpk (`NAME:VALUE`) writes it. Rejects text that they split differently,
+/// unless `=` comes first.
+fn parse_header(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=').or_else(|| text.split_once(':')) {
+        Some((name, _)) if name.contains(':') => {
+            Err("the header name is ambiguous: write NAME=VALUE, or use --input json for a name with `:`".to_owned())
+        }
+        Some((name, value)) if !name.trim().is_empty() => Ok((name.trim().to_owned(), value.to_owned())),
+        _ => Err("expected NAME=VALUE".to_owned()),
+    }
+}
+
+impl ProduceArgs {
+    /// Rejects options that have no meaning for the input format.
+    fn check_input_options(&self) -> Result<(), Failure> {
+        let has_text_option = self.key_separator.is_some() || self.key.is_some() || self.tombstones;
+        let reason = match self.input {
+            InputFormat::Json if has_text_option => {
+                "--key, --key-separator and --tombstones cannot be used with --input json, where each record has its \
+                 own key and value"
+            }
+            InputFormat::Whole if self.key_separator.is_some() => {
+                "--key-separator cannot be used with --input whole: use --key"
+            }
+            InputFormat::Text | InputFormat::Whole if self.partition == Some(TargetPartition::FromInput) => {
+                "keeping each record's original partition requires --input json"
+            }
+            _ if self.key_separator.as_ref().is_some_and(String::is_empty) => "the key separator is empty",
+            _ => return Ok(()),
+        };
+        Err(Failure::msg(reason))
+    }
+}
+
 pub(crate) async fn run(command: ProduceArgs) -> Result<(), Failure> {
+    command.check_input_options()?;
     let separator = command.key_separator.as_deref().map(unescape);
-    if separator.as_ref().is_some_and(String::is_empty) {
-        return Err(Failure::msg("the key separator is empty"));
-    }
-    if command.input == InputFormat::Json && (command.key_separator.is_some() || command.key.is_some()) {
-        return Err(Failure::msg(
-            "--key and --key-separator cannot be used with --input json, where each record has its own key",
-        ));
-    }
-    if command.input == InputFormat::Text && command.partition == Some(TargetPartition::FromInput) {
-        return Err(Failure::msg("keeping each record's original partition requires --input json"));
-    }
     let options = command.producer_args.producer_options(BATCH_BYTES, command.connection.timeout())?;
     let client = command.connection.connect().await?;
     let options = ProducerOptions { transactional: command.transaction.then(unique_transaction_options), ..options };
-    let encoder = command.encoding.build_encoder(&client, &command.topic).await?;
+    let encoder = command.encoding.build_encoder(&command.connection, &client, &command.topic).await?;
     let producer = Producer::new(client, options).await?;
     let interactive = command.file.as_os_str() == "-" && io::stdin().is_terminal();
     let mut progress = ProgressReporter::new("sent", !interactive);
     let headers = command.header.iter().map(|(key, value)| Header { key, value: Some(value.as_bytes()) }).collect();
-    let separator = separator.as_deref().map(str::as_bytes);
+    let separator = separator.as_deref();
     let mut lines = LineSender { command: &command, encoder, separator, headers, line_number: 0 };
     let sending = lines.send_all(&producer, &mut progress);
     if command.transaction {
@@ -132,6 +160,13 @@ pub(crate) async fn run(command: ProduceArgs) -> Result<(), Failure> {
         sending.await?;
     }
     progress.finish();
+    if lines.encoder.is_unchecked {
+        eprintln!(
+            "thalweg: the records were sent as they are, without checking whether {} has a schema, because you may not \
+             read _schemas. Set schema.registry.url in the client config, or pass --raw",
+            command.topic
+        );
+    }
     if command.connection.output == OutputFormat::Json {
         output::print_json_line(
             &json!({"topic": command.topic, "records": progress.records, "bytes": progress.bytes}),
@@ -190,15 +225,29 @@ impl LineSender<'_> {
     /// Sends all input lines and waits until they are appended.
     async fn send_all(&mut self, producer: &Producer, progress: &mut ProgressReporter) -> Result<(), Failure> {
         let file = &self.command.file;
-        let mut blocks = spawn_reader(file)?;
+        let mut blocks = spawn_reader(file, self.command.input)?;
         while let Some(block) = blocks.recv().await {
             let block = block.map_err(|error| Failure::msg(format!("cannot read {}: {error}", file.display())))?;
             let lines = block.strip_suffix(b"\n").unwrap_or(&block).split(|byte| *byte == b'\n');
             let records = match self.command.input {
-                InputFormat::Text => self.send_text(producer, lines).await?,
-                InputFormat::Json => self.send_json(producer, lines).await?,
+                InputFormat::Text => self.send_text(producer, lines).await,
+                InputFormat::Json => self.send_json(producer, lines).await,
+                InputFormat::Whole => self.send_text(producer, std::iter::once(&block[..])).await,
             };
-            progress.add(records, block.len() as u64);
+            match records {
+                Ok(records) => progress.add(records, block.len() as u64),
+                Err(SendError::Producer(error)) => return Err(error.into()),
+                Err(SendError::InvalidLine(reason)) => {
+                    // Wait for the earlier lines, so that the user knows where to resume.
+                    producer.flush().await?;
+                    let earlier = match (self.line_number, self.command.transaction) {
+                        (1, _) => "",
+                        (_, true) => " (the transaction is aborted)",
+                        (_, false) => " (the lines before it were)",
+                    };
+                    return Err(Failure::msg(format!("line {} was not sent{earlier}: {reason}", self.line_number)));
+                }
+            }
         }
         Ok(producer.flush().await?)
     }
@@ -207,25 +256,34 @@ impl LineSender<'_> {
         &mut self,
         producer: &Producer,
         lines: impl Iterator<Item = &'b [u8]>,
-    ) -> Result<u64, Failure> {
+    ) -> Result<u64, SendError> {
         let now = now_ms();
         let partition = match self.command.partition {
             Some(TargetPartition::Fixed(partition)) => Some(partition),
             Some(TargetPartition::FromInput) | None => None,
         };
-        let every_key = self.command.key.as_deref().map(str::as_bytes);
+        let default_key = self.command.key.as_deref().map(str::as_bytes);
+        let is_present = |text: &&[u8]| !(self.command.tombstones && text.is_empty());
         let mut records = 0;
         for line in lines {
-            let (key, value) = match self.separator.and_then(|separator| split_once(line, separator)) {
-                Some((key, value)) => (Some(key), value),
-                None => (every_key, line),
+            self.line_number += 1;
+            let (key, value) = match self.separator.map(|separator| split_once(line, separator)) {
+                Some(Some((key, value))) => (Some(key), value),
+                Some(None) if line.is_empty() => continue,
+                Some(None) if default_key.is_none() => {
+                    let separator = self.command.key_separator.as_deref().unwrap_or_default();
+                    let fix = "add it, or pass --key to give such lines a key";
+                    return Err(SendError::InvalidLine(format!("it has no key separator `{separator}`; {fix}")));
+                }
+                Some(None) | None => (default_key, line),
             };
-            let tombstone = self.command.tombstones && key.is_some() && value.is_empty();
-            let value = (!tombstone).then_some(value);
-            let written = (self.encoder.encode_key(key)?, self.encoder.encode_value(value)?);
-            let (key, value) = (written.0.as_deref().or(key), written.1.as_deref().or(value));
+            let key = key.filter(is_present).map(|key| self.encoder.encode_text(Field::Key, key));
+            let value = Some(value).filter(is_present).map(|value| self.encoder.encode_text(Field::Value, value));
+            let key = key.transpose().map_err(SendError::InvalidLine)?;
+            let value = value.transpose().map_err(SendError::InvalidLine)?;
+            let (key, value) = (key.as_deref(), value.as_deref());
             let record = ProducerRecord { partition, key, value, headers: &self.headers, timestamp_ms: now };
-            producer.send(&self.command.topic, &record).await?;
+            producer.send(&self.command.topic, &record).await.map_err(SendError::Producer)?;
             records += 1;
         }
         Ok(records)
@@ -235,34 +293,48 @@ impl LineSender<'_> {
         &mut self,
         producer: &Producer,
         lines: impl Iterator<Item = &'b [u8]>,
-    ) -> Result<u64, Failure> {
+    ) -> Result<u64, SendError> {
         let mut records = 0;
         for line in lines {
             self.line_number += 1;
             if line.trim_ascii().is_empty() {
                 continue;
             }
-            let line_error = |reason| Failure::msg(format!("line {} was not sent: {reason}", self.line_number));
-            let read = json::parse_json_record(line).map_err(line_error)?;
-            let (key, value) = (read.key.as_deref(), read.value.as_deref());
-            let written = (self.encoder.encode_key(key)?, self.encoder.encode_value(value)?);
-            let headers: Vec<Header<'_>> = read.headers().chain(self.headers.iter().copied()).collect();
+            let read = json::parse_json_record(line).map_err(SendError::InvalidLine)?;
+            let mut headers: Vec<Header<'_>> =
+                read.headers.iter().map(|(key, value)| Header { key, value: value.as_deref() }).collect();
+            let mut encoded = [None, None];
+            for (field, input) in [(Field::Key, read.key), (Field::Value, read.value)] {
+                let name = field.schema_header();
+                let original = headers.iter().find(|header| header.key == name).and_then(|header| header.value);
+                let mut kept = original;
+                let bytes = self.encoder.encode_input(field, input, &mut kept).await;
+                encoded[field as usize] = bytes.map_err(SendError::InvalidLine)?;
+                headers.retain(|header| header.key != name || kept == original);
+            }
+            headers.extend(&self.headers);
             let record = ProducerRecord {
                 partition: match self.command.partition {
                     Some(TargetPartition::Fixed(partition)) => Some(partition),
                     Some(TargetPartition::FromInput) => read.partition,
                     None => None,
                 },
-                key: written.0.as_deref().or(key),
-                value: written.1.as_deref().or(value),
+                key: encoded[Field::Key as usize].as_deref(),
+                value: encoded[Field::Value as usize].as_deref(),
                 headers: &headers,
                 timestamp_ms: read.timestamp_ms.unwrap_or_else(now_ms),
             };
-            producer.send(&self.command.topic, &record).await?;
+            producer.send(&self.command.topic, &record).await.map_err(SendError::Producer)?;
             records += 1;
         }
         Ok(records)
     }
+}
+
+/// The reason why the current line was not sent.
+enum SendError {
+    InvalidLine(String),
+    Producer(client::Error),
 }
 
 fn split_once<'a>(line: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
@@ -270,41 +342,56 @@ fn split_once<'a>(line: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8
     Some((&line[..at], &line[at + separator.len()..]))
 }
 
-/// Expands `\t`, `\n`, `\r`, `\0` and `\\`, since these characters are hard to type in a shell.
-pub(crate) fn unescape(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    let mut chars = text.chars();
-    while let Some(c) = chars.next() {
-        match (c, c == '\\') {
-            (_, true) => match chars.next() {
-                Some('t') => out.push('\t'),
-                Some('n') => out.push('\n'),
-                Some('r') => out.push('\r'),
-                Some('0') => out.push('\0'),
-                Some(other) => out.push(other),
-                None => out.push('\\'),
-            },
-            (c, false) => out.push(c),
-        }
+/// Expands `\t`, `\n`, `\r`, `\0`, `\xNN` and `\\`, since these characters are hard to type in a shell.
+pub(crate) fn unescape(text: &str) -> Vec<u8> {
+    let hex = |digit: u8| char::from(digit).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
+    let (mut out, mut rest) = (Vec::with_capacity(text.len()), text.as_bytes());
+    loop {
+        let (byte, length) = match *rest {
+            [] => return out,
+            [b'\\', b't', ..] => (b'\t', 2),
+            [b'\\', b'n', ..] => (b'\n', 2),
+            [b'\\', b'r', ..] => (b'\r', 2),
+            [b'\\', b'0', ..] => (0, 2),
+            [b'\\', b'x', high, low, ..] => {
+                hex(high).zip(hex(low)).map_or((b'x', 2), |(high, low)| (high << 4 | low, 4))
+            }
+            [b'\\', other, ..] => (other, 2),
+            [other, ..] => (other, 1),
+        };
+        out.push(byte);
+        rest = &rest[length..];
     }
-    out
 }
 
 type LineBlockResult = io::Result<Vec<u8>>;
 
-/// Starts a thread that reads blocks of complete lines.
-fn spawn_reader(file: &PathBuf) -> Result<mpsc::Receiver<LineBlockResult>, Failure> {
+/// Starts a thread that reads blocks of complete lines, or the whole input as one block.
+fn spawn_reader(file: &PathBuf, format: InputFormat) -> Result<mpsc::Receiver<LineBlockResult>, Failure> {
     let input: Box<dyn Read + Send> = if file.as_os_str() == "-" {
         Box::new(io::stdin())
     } else {
         Box::new(File::open(file).map_err(|error| Failure::msg(format!("cannot open {}: {error}", file.display())))?)
     };
     let (sender, receiver) = mpsc::channel(MAX_QUEUED_LINE_BLOCKS);
+    let send = move |block| sender.blocking_send(block).is_ok();
     std::thread::Builder::new()
         .name("input".to_owned())
-        .spawn(move || read_line_blocks(input, |block| sender.blocking_send(block).is_ok()))
+        .spawn(move || match format {
+            InputFormat::Text | InputFormat::Json => read_line_blocks(input, send),
+            // The send fails only if the command has ended already.
+            InputFormat::Whole => _ = send(read_whole(input)),
+        })
         .map_err(|error| Failure::msg(format!("cannot start a thread: {error}")))?;
     Ok(receiver)
+}
+
+fn read_whole(input: impl Read) -> LineBlockResult {
+    let mut bytes = Vec::new();
+    match input.take(MAX_LINE_BYTES as u64 + 1).read_to_end(&mut bytes)? {
+        ..=MAX_LINE_BYTES => Ok(bytes),
+        _ => Err(io::Error::other(format!("the input is longer than {MAX_LINE_BYTES} bytes"))),
+    }
 }
 
 /// Splits the input into blocks at line ends. The last block may lack a trailing newline.
@@ -374,9 +461,17 @@ mod tests {
     }
 
     #[test]
+    fn headers_are_accepted_as_kcat_and_rpk_write_them() {
+        for (text, name, value) in [("a=b", "a", "b"), ("a:b:c", "a", "b:c"), ("url=http://h", "url", "http://h")] {
+            assert_eq!(parse_header(text), Ok((name.to_owned(), value.to_owned())));
+        }
+        assert!(["a", "=b", "token:YQ=="].iter().all(|text| parse_header(text).is_err()));
+    }
+
+    #[test]
     fn key_separator_supports_backslash_escapes() {
-        assert_eq!(unescape(r"\t"), "\t");
-        assert_eq!(unescape(r"a\\b\0"), "a\\b\0");
+        assert_eq!(unescape(r"\t\x1f\xff"), b"\t\x1f\xff");
+        assert_eq!(unescape(r"a\\b\0"), b"a\\b\0");
         assert_eq!(split_once(b"k::v::w", b"::"), Some((&b"k"[..], &b"v::w"[..])));
         assert_eq!(split_once(b"k", b"::"), None);
     }

@@ -2,18 +2,20 @@
 //! either without a consumer group or as a group member.
 
 use super::print::RecordPrinter;
+use super::until::StopPosition;
 use super::{ConsumeArgs, OUTPUT_BUFFER_BYTES};
 use crate::cmd::topic::select_partitions;
 use crate::names;
 use crate::position::OffsetPosition;
 use cli_common::output::{self, Failure, ProgressReporter};
+use cli_common::time::now_ms;
 use client::{
     Admin, Client, Consumer, ConsumerOptions, GroupConsumer, GroupConsumerEvent, GroupConsumerOptions, Isolation,
     OffsetResetPolicy, PartitionRecords, Start, TopicPartition,
 };
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::os::fd::AsFd;
 use std::pin::pin;
 use tokio::io::Interest;
@@ -37,12 +39,15 @@ pub(super) struct ConsumeLoop<'a> {
     command: &'a ConsumeArgs,
     source: RecordSource,
     isolation: Isolation,
-    /// End offset of each partition still being read. `i64::MAX` with `--follow`.
-    end_offsets: BTreeMap<TopicPartition, i64>,
+    stop: StopPosition,
+    /// With `--follow`, the time of `--until` as long as it lies in the future, in milliseconds since the Unix epoch.
+    future_stop_ms: Option<i64>,
+    /// The offsets that remain to be read in each unfinished partition. The end is `i64::MAX` if it is not known.
+    ranges: BTreeMap<TopicPartition, Range<i64>>,
     /// Whether the group member is waiting for its assignment.
     is_joining: bool,
     /// When consuming in a group, the offsets that have not been committed yet. For each partition, this is the offset
-    /// after the last printed record.
+    /// after the last record that was printed or did not match the filter.
     uncommitted_offsets: BTreeMap<TopicPartition, i64>,
     last_commit_at: Instant,
     remaining_records: u64,
@@ -71,13 +76,20 @@ impl<'a> ConsumeLoop<'a> {
                 RecordSource::Member(Box::new(GroupConsumer::new(client.clone(), options)))
             }
         };
+        let stop = StopPosition::new(command.until, command.follow);
+        let future_stop_ms = match stop {
+            StopPosition::Timestamp(millis) if command.follow && millis > now_ms() => Some(millis),
+            _ => None,
+        };
         let mut reading = ConsumeLoop {
             client,
             command,
             isolation,
             is_joining: command.group.is_some(),
             source,
-            end_offsets: BTreeMap::new(),
+            stop,
+            future_stop_ms,
+            ranges: BTreeMap::new(),
             uncommitted_offsets: BTreeMap::new(),
             last_commit_at: Instant::now(),
             remaining_records: command.count.unwrap_or(u64::MAX),
@@ -118,20 +130,30 @@ impl<'a> ConsumeLoop<'a> {
         Ok(())
     }
 
-    /// Marks a partition to be read from offset `position` up to offset `end`. With `--follow`, `end` is ignored and
-    /// the partition is read indefinitely.
+    /// Marks a partition that currently ends at `end` to be read from `position` up to the stop position.
     fn set_range(&mut self, tp: TopicPartition, position: i64, end: i64) {
-        if self.command.follow {
-            self.end_offsets.insert(tp, i64::MAX);
-        } else if position < end {
-            self.end_offsets.insert(tp, end);
+        let is_past = matches!(self.stop, StopPosition::Timestamp(_)) && self.future_stop_ms.is_none();
+        let stop = self.stop.end_offset(end, self.command.follow && !is_past);
+        if position < stop {
+            self.ranges.insert(tp, position..stop);
         } else {
             self.stop_partition(&tp);
         }
     }
 
+    /// Limits each partition to its current end, now that the time of `--until` has come. Otherwise a partition that
+    /// receives no later record would be read forever.
+    async fn on_stop_time(&mut self) -> Result<(), Failure> {
+        self.future_stop_ms = None;
+        for (tp, range) in self.ranges.clone() {
+            let end = self.client.offset_range(&tp.0, tp.1, self.isolation).await?.1;
+            self.set_range(tp, range.start, end);
+        }
+        Ok(())
+    }
+
     fn stop_partition(&mut self, tp: &TopicPartition) {
-        self.end_offsets.remove(tp);
+        self.ranges.remove(tp);
         match &mut self.source {
             RecordSource::Standalone(consumer) => consumer.unassign(&tp.0, tp.1),
             RecordSource::Member(member) => member.pause(&tp.0, tp.1),
@@ -139,12 +161,12 @@ impl<'a> ConsumeLoop<'a> {
     }
 
     fn is_done(&self) -> bool {
-        let waits = self.is_joining || (self.command.follow && self.command.group.is_some());
-        self.remaining_records == 0 || (self.end_offsets.is_empty() && !waits)
+        let waits = self.is_joining || (self.stop == StopPosition::Never && self.command.group.is_some());
+        self.remaining_records == 0 || (self.ranges.is_empty() && !waits)
     }
 
     /// Prints records until a stop condition is reached.
-    pub(super) async fn run(mut self, printer: &RecordPrinter) -> Result<(), Failure> {
+    pub(super) async fn run(mut self, printer: &mut RecordPrinter) -> Result<(), Failure> {
         let read = self.poll_and_print(printer).await;
         // Commit only if reading and printing succeeded. Otherwise leave the offsets uncommitted, so that another
         // member reads those records again.
@@ -153,11 +175,13 @@ impl<'a> ConsumeLoop<'a> {
             failed => failed,
         };
         self.progress_bar.finish();
-        if read.is_ok() && self.progress_bar.records == 0 && !self.command.follow {
-            output::print_empty_notice(
-                self.command.connection.output,
-                "no records to read; use --follow to wait for new records",
-            );
+        if read.is_ok() && self.remaining_records == self.command.count.unwrap_or(u64::MAX) && !self.command.follow {
+            let notice = match (self.progress_bar.records, self.command.until) {
+                (0, None) => "no records to read; use --follow to wait for new records".to_owned(),
+                (0, Some(_)) => "no records between the start position and --until".to_owned(),
+                (read, _) => format!("no record matches the filter ({} read)", output::format_thousands(read)),
+            };
+            output::print_empty_notice(self.command.connection.output, &notice);
         }
         if let RecordSource::Member(member) = self.source
             && let Err(error) = member.leave().await
@@ -167,7 +191,7 @@ impl<'a> ConsumeLoop<'a> {
         read
     }
 
-    async fn poll_and_print(&mut self, printer: &RecordPrinter) -> Result<(), Failure> {
+    async fn poll_and_print(&mut self, printer: &mut RecordPrinter) -> Result<(), Failure> {
         let (follow, is_member) = (self.command.follow, self.command.group.is_some());
         let mut stdout_done =
             pin!(async move { if follow { wait_until_stdout_closed().await } else { std::future::pending().await } });
@@ -180,12 +204,17 @@ impl<'a> ConsumeLoop<'a> {
         while !self.is_done() {
             let idle_deadline = silence_max.filter(|_| !self.is_joining).map(|max| last_activity + max);
             let commit_at = (!self.uncommitted_offsets.is_empty()).then(|| self.last_commit_at + COMMIT_INTERVAL);
+            let stop_at = self.future_stop_ms.and_then(to_instant);
             let polled = tokio::select! {
                 polled = self.source.poll() => polled?,
                 () = &mut stdout_done => return Err(Failure::BrokenPipe),
                 ended = &mut shutdown => return ended,
                 () = sleep_until_or_forever(commit_at) => {
                     self.commit().await?;
+                    continue;
+                }
+                () = sleep_until_or_forever(stop_at) => {
+                    self.on_stop_time().await?;
                     continue;
                 }
                 () = sleep_until_or_forever(idle_deadline) => {
@@ -200,12 +229,14 @@ impl<'a> ConsumeLoop<'a> {
             let (before, was_joining) = (self.progress_bar.records, self.is_joining);
             match polled {
                 GroupConsumerEvent::Records(polled) => {
-                    polled.iter().try_for_each(|records| self.print_records(records, printer))?
+                    for records in &polled {
+                        self.print_fetch(records, printer).await?;
+                    }
                 }
                 GroupConsumerEvent::Assigned(partitions) => self.on_partitions_assigned(partitions).await?,
                 GroupConsumerEvent::Revoked => {
                     self.commit().await?;
-                    self.end_offsets.clear();
+                    self.ranges.clear();
                     self.is_joining = true;
                 }
             }
@@ -254,23 +285,55 @@ impl<'a> ConsumeLoop<'a> {
         }
     }
 
-    fn print_records(&mut self, records: &PartitionRecords, printer: &RecordPrinter) -> Result<(), Failure> {
+    /// Prints the records of one partition. The first record that needs a schema interrupts printing, and all schemas
+    /// of the fetch are then looked up together. Records are therefore read only once unless a lookup is needed.
+    async fn print_fetch(&mut self, records: &PartitionRecords, printer: &mut RecordPrinter) -> Result<(), Failure> {
+        printer.start_fetch();
+        if let Some(offset) = self.print_records(records, printer, None)? {
+            records.for_each(&mut |record| {
+                printer.request_schemas(record);
+                ControlFlow::Continue(())
+            })?;
+            self.flush_output()?;
+            printer.load_schemas().await?;
+            self.print_records(records, printer, Some(offset))?;
+        }
+        Ok(())
+    }
+
+    /// Prints the records within the partition's remaining range, and advances the range. Without `resume_at`, stops
+    /// before a record whose schema must be looked up first, and returns its offset.
+    fn print_records(
+        &mut self,
+        records: &PartitionRecords,
+        printer: &mut RecordPrinter,
+        resume_at: Option<i64>,
+    ) -> Result<Option<i64>, Failure> {
         let tp = (records.topic.to_string(), records.partition);
-        let Some(end) = self.end_offsets.get(&tp).copied().filter(|_| self.remaining_records > 0) else {
-            return Ok(());
+        let Some(range) = self.ranges.get_mut(&tp).filter(|_| self.remaining_records > 0) else {
+            return Ok(None);
         };
         let (mut count, mut bytes, mut next) = (0, 0, records.next_offset());
-        let mut failed = None;
-        let (out, left) = (&mut self.output_buffer, &mut self.remaining_records);
+        let (mut failed, mut interrupted_at) = (None, None);
+        let (out, left, stop) = (&mut self.output_buffer, &mut self.remaining_records, self.stop);
         records.for_each(&mut |record| {
-            if record.offset.0 >= end || *left == 0 {
+            if resume_at.is_some_and(|first| record.offset.0 < first) {
+                return ControlFlow::Continue(());
+            }
+            if stop.is_reached_by(record.timestamp.0) {
+                range.end = range.end.min(record.offset.0);
+            }
+            let is_done = record.offset.0 >= range.end || *left == 0;
+            if !is_done && resume_at.is_none() && printer.request_schemas(record) {
+                interrupted_at = Some(record.offset.0);
+            }
+            if is_done || interrupted_at.is_some() {
                 next = record.offset.0;
                 return ControlFlow::Break(());
             }
-            *left -= 1;
             count += 1;
             bytes += (record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len)) as u64;
-            printer.print(&tp.0, tp.1, record, out);
+            *left -= u64::from(printer.print((&tp.0, tp.1), record, out));
             if out.len() >= OUTPUT_BUFFER_BYTES
                 && let Err(error) = flush_to_stdout(out)
             {
@@ -280,13 +343,14 @@ impl<'a> ConsumeLoop<'a> {
             ControlFlow::Continue(())
         })?;
         self.progress_bar.add(count, bytes);
-        if next >= end {
+        range.start = next;
+        if range.is_empty() {
             self.stop_partition(&tp);
         }
         if self.command.group.is_some() {
             self.uncommitted_offsets.insert(tp, next);
         }
-        failed.map_or(Ok(()), |error| Err(error.into()))
+        failed.map_or(Ok(interrupted_at), |error| Err(error.into()))
     }
 
     fn flush_output(&mut self) -> Result<(), Failure> {
@@ -306,6 +370,11 @@ impl RecordSource {
 fn is_assignment_lost(error: &client::Error) -> bool {
     let codes = [ErrorCode::IllegalGeneration, ErrorCode::UnknownMemberId, ErrorCode::RebalanceInProgress];
     error.code().is_some_and(|code| codes.contains(&code))
+}
+
+/// Converts milliseconds since the Unix epoch to an instant. Returns `None` if the time is too far in the future.
+fn to_instant(millis: i64) -> Option<Instant> {
+    Instant::now().checked_add(Duration::from_millis(millis.saturating_sub(now_ms()).max(0).unsigned_abs()))
 }
 
 /// Waits until `moment`, or forever if it is `None`.

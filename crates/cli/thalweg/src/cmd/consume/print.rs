@@ -1,129 +1,177 @@
-//! Formats records for stdout.
+//! Decodes, filters and formats records for stdout.
 
-use crate::cmd::schema::records::RecordDecoder;
-use cli_common::output::bytes_to_json;
+use crate::cmd::produce::{is_hex_object, unescape};
+use crate::cmd::schema::records::{DecodedField, Field, RecordDecoder, SchemaId};
+use cli_common::output::{Failure, bytes_to_hex_json, bytes_to_json};
 use record::RecordView;
+use record_filter::filter::{DecodedRecord, RecordFilter};
+use record_filter::json as json_text;
 use serde_json::{Value, json};
+use std::borrow::Cow;
+use std::sync::Arc;
 
-enum FormatPart {
+pub(super) enum FormatPart {
     Literal(Vec<u8>),
     Topic,
     Partition,
     Offset,
-    Key,
-    Value,
+    Field(Field),
+    /// The number of bytes that `Field` prints, or -1 for null.
+    Size(Field),
     Timestamp,
     Headers,
 }
 
-/// The fields printed before the value.
-pub(super) struct LinePrefixOptions<'a> {
-    pub(super) show_headers: bool,
-    pub(super) key: bool,
-    /// Separator printed after each field.
-    pub(super) separator: &'a str,
+/// The output format.
+pub(super) enum Layout {
+    Text(Vec<FormatPart>),
+    /// One object per record. With `nests_values`, a key or value that is JSON is nested instead of quoted.
+    Json {
+        nests_values: bool,
+    },
 }
 
 /// Prints records in a fixed format.
 pub(super) struct RecordPrinter {
-    json: bool,
-    parts: Vec<FormatPart>,
-    decoder: Option<RecordDecoder>,
+    pub(super) layout: Layout,
+    /// The decoder, unless `--raw` is given.
+    pub(super) decoder: Option<RecordDecoder>,
+    pub(super) filter: Option<Arc<RecordFilter>>,
+    /// Whether a failed schema lookup ends the command. A filter would skip the records that were not decoded, and a
+    /// group would commit them.
+    pub(super) requires_registry: bool,
 }
 
-impl RecordPrinter {
-    pub(super) fn for_lines(line: &LinePrefixOptions<'_>) -> RecordPrinter {
-        let separator = || FormatPart::Literal(line.separator.as_bytes().to_vec());
+impl Layout {
+    /// Returns a layout with one line per record. `separator` follows the headers and the key.
+    pub(super) fn for_lines(has_headers: bool, has_key: bool, separator: &str) -> Layout {
+        let separator = || FormatPart::Literal(unescape(separator));
         let mut parts = Vec::new();
-        if line.show_headers {
+        if has_headers {
             parts.extend([FormatPart::Headers, separator()]);
         }
-        if line.key {
-            parts.extend([FormatPart::Key, separator()]);
+        if has_key {
+            parts.extend([FormatPart::Field(Field::Key), separator()]);
         }
-        parts.extend([FormatPart::Value, FormatPart::Literal(b"\n".to_vec())]);
-        RecordPrinter { json: false, parts, decoder: None }
+        parts.extend([FormatPart::Field(Field::Value), FormatPart::Literal(b"\n".to_vec())]);
+        Layout::Text(parts)
     }
 
-    pub(super) fn json() -> RecordPrinter {
-        RecordPrinter { json: true, parts: Vec::new(), decoder: None }
-    }
-
-    /// Sets the decoder for keys and values that have a schema.
-    pub(super) fn with_decoder(self, decoder: Option<RecordDecoder>) -> RecordPrinter {
-        RecordPrinter { decoder, ..self }
-    }
-
-    /// Parses a format such as `%k %s\n`.
-    pub(super) fn from_format(format: &str) -> Result<RecordPrinter, String> {
-        let mut parts = Vec::new();
-        let mut literal = String::new();
-        let mut chars = format.chars();
-        while let Some(c) = chars.next() {
-            if c == '\\' {
-                // Pass the backslash and the character after it to `unescape`, so that escape sequences are interpreted
-                // in only one place.
-                literal.push_str(&crate::cmd::produce::unescape(&format!("\\{}", chars.next().unwrap_or('\\'))));
-                continue;
-            }
-            if c != '%' {
-                literal.push(c);
-                continue;
-            }
-            let part = match chars.next() {
+    /// Parses a format such as `%k %s\n`. The specifiers are those of kcat, and those of rpk that do not conflict.
+    pub(super) fn from_format(format: &str) -> Result<Layout, String> {
+        let (mut parts, mut rest) = (Vec::new(), format);
+        while let Some((literal, after)) = rest.split_once('%') {
+            let mut chars = after.chars();
+            let specifier = chars.next();
+            rest = chars.as_str();
+            let part = match specifier {
+                Some('%') => FormatPart::Literal(b"%".to_vec()),
+                Some(_) if rest.strip_prefix('{').is_some_and(|rest| !rest.starts_with('"')) => {
+                    return Err("--format does not support modifiers such as %v{hex}: use --output json".to_owned());
+                }
                 Some('t') => FormatPart::Topic,
                 Some('p') => FormatPart::Partition,
                 Some('o') => FormatPart::Offset,
-                Some('k') => FormatPart::Key,
-                Some('s') => FormatPart::Value,
-                Some('T') => FormatPart::Timestamp,
+                Some('k') => FormatPart::Field(Field::Key),
+                Some('s' | 'v') => FormatPart::Field(Field::Value),
+                Some('K') => FormatPart::Size(Field::Key),
+                Some('S' | 'V') => FormatPart::Size(Field::Value),
+                Some('T' | 'd') => FormatPart::Timestamp,
                 Some('h') => FormatPart::Headers,
-                Some('%') => {
-                    literal.push('%');
-                    continue;
-                }
                 other => {
-                    return Err(format!("unknown format specifier %{}", other.map(String::from).unwrap_or_default()));
+                    let specifier = other.map(String::from).unwrap_or_default();
+                    return Err(format!("unknown format specifier %{specifier}: see `thalweg consume --help`"));
                 }
             };
-            if !literal.is_empty() {
-                parts.push(FormatPart::Literal(std::mem::take(&mut literal).into_bytes()));
-            }
-            parts.push(part);
+            parts.extend([FormatPart::Literal(unescape(literal)), part]);
         }
-        if !literal.is_empty() {
-            parts.push(FormatPart::Literal(literal.into_bytes()));
+        if parts.is_empty() {
+            return Err(format!(
+                "the format `{format}` prints no part of a record: use a format such as '%k %s\\n', --output json for \
+                 JSON, or --from for the start position"
+            ));
         }
-        Ok(RecordPrinter { json: false, parts, decoder: None })
+        parts.push(FormatPart::Literal(unescape(rest)));
+        Ok(Layout::Text(parts))
+    }
+}
+
+impl RecordPrinter {
+    /// Prepares for the records of another fetch.
+    pub(super) fn start_fetch(&mut self) {
+        if let Some(decoder) = &mut self.decoder {
+            decoder.expire_lookups();
+        }
     }
 
-    pub(super) fn print(&self, topic: &str, partition: i32, record: &RecordView<'_>, out: &mut Vec<u8>) {
-        match &self.decoder {
-            Some(decoder) => decoder
-                .with_decoded((topic, partition), record, |decoded| self.write_record(topic, partition, decoded, out)),
-            None => self.write_record(topic, partition, record, out),
-        }
+    /// Queues the schemas that the record needs, and returns whether `load_schemas` must be called before printing it.
+    pub(super) fn request_schemas(&mut self, record: &RecordView<'_>) -> bool {
+        self.decoder.as_mut().is_some_and(|decoder| decoder.request_schemas(record))
     }
 
-    fn write_record(&self, topic: &str, partition: i32, record: &RecordView<'_>, out: &mut Vec<u8>) {
-        if self.json {
-            out.extend_from_slice(record_to_json(topic, partition, record).to_string().as_bytes());
-            out.push(b'\n');
-            return;
-        }
-        for part in &self.parts {
-            match part {
-                FormatPart::Literal(text) => out.extend_from_slice(text),
-                FormatPart::Topic => out.extend_from_slice(topic.as_bytes()),
-                FormatPart::Partition => out.extend_from_slice(partition.to_string().as_bytes()),
-                FormatPart::Offset => out.extend_from_slice(record.offset.to_string().as_bytes()),
-                FormatPart::Key => out.extend_from_slice(record.key.unwrap_or_default()),
-                FormatPart::Value => out.extend_from_slice(record.value.unwrap_or_default()),
-                FormatPart::Timestamp => out.extend_from_slice(record.timestamp.0.to_string().as_bytes()),
-                FormatPart::Headers => write_headers(record, out),
+    pub(super) async fn load_schemas(&mut self) -> Result<(), Failure> {
+        let Some(decoder) = &mut self.decoder else { return Ok(()) };
+        match decoder.load_schemas().await {
+            Ok(()) => {}
+            Err(reason) if self.requires_registry => {
+                let fix = "Stopping, so that the group does not skip records. Pass --raw to filter the stored bytes";
+                return Err(Failure::msg(format!("cannot decode records for --filter: {reason}. {fix}")));
             }
+            Err(reason) => decoder.warn_about_registry(&reason),
         }
+        Ok(())
     }
+
+    /// Appends the record to `out` if it matches the filter, and returns whether it does.
+    pub(super) fn print(&mut self, tp: (&str, i32), record: &RecordView<'_>, out: &mut Vec<u8>) -> bool {
+        let fields = match &mut self.decoder {
+            Some(decoder) => Field::BOTH.map(|field| decoder.decode(tp, record, field)),
+            None => [record.key, record.value].map(DecodedField::unchanged),
+        };
+        if self.filter.as_ref().is_some_and(|filter| !matches_filter(filter, tp.1, record, &fields)) {
+            return false;
+        }
+        match &self.layout {
+            Layout::Text(parts) => parts.iter().for_each(|part| write_part(part, tp, record, &fields, out)),
+            Layout::Json { nests_values } => write_json(tp, record, &fields, *nests_values, out),
+        }
+        true
+    }
+}
+
+/// The key and the value, indexed by [`Field`].
+type Fields<'r> = [DecodedField<'r>; 2];
+
+fn matches_filter(filter: &RecordFilter, partition: i32, record: &RecordView<'_>, [key, value]: &Fields<'_>) -> bool {
+    filter.matches(&DecodedRecord {
+        partition,
+        offset: record.offset.0,
+        timestamp: record.timestamp.0,
+        size: record.size(),
+        key: key.bytes().map(Cow::Borrowed),
+        value: value.bytes().map(Cow::Borrowed),
+        headers: &|| record.headers().map(|(name, value)| (name.into_owned(), value.map(<[u8]>::to_vec))).collect(),
+    })
+}
+
+fn write_part(part: &FormatPart, tp: (&str, i32), record: &RecordView<'_>, fields: &Fields<'_>, out: &mut Vec<u8>) {
+    match part {
+        FormatPart::Literal(text) => out.extend_from_slice(text),
+        FormatPart::Topic => out.extend_from_slice(tp.0.as_bytes()),
+        FormatPart::Partition => write_text(tp.1, out),
+        FormatPart::Offset => write_text(record.offset, out),
+        FormatPart::Field(field) => out.extend_from_slice(fields[*field as usize].bytes().unwrap_or_default()),
+        FormatPart::Size(field) => match fields[*field as usize].bytes() {
+            Some(bytes) => write_text(bytes.len(), out),
+            None => write_text(-1, out),
+        },
+        FormatPart::Timestamp => write_text(record.timestamp.0, out),
+        FormatPart::Headers => write_headers(record, out),
+    }
+}
+
+fn write_text(text: impl ToString, out: &mut Vec<u8>) {
+    out.extend_from_slice(text.to_string().as_bytes());
 }
 
 fn write_headers(record: &RecordView<'_>, out: &mut Vec<u8>) {
@@ -137,11 +185,57 @@ fn write_headers(record: &RecordView<'_>, out: &mut Vec<u8>) {
     }
 }
 
-fn record_to_json(topic: &str, partition: i32, record: &RecordView<'_>) -> Value {
-    let headers: Vec<Value> =
+fn write_json(tp: (&str, i32), record: &RecordView<'_>, fields: &Fields<'_>, nests_values: bool, out: &mut Vec<u8>) {
+    let (topic, partition, offset, timestamp) = (json!(tp.0), tp.1, record.offset.0, record.timestamp.0);
+    write_text(
+        format_args!(r#"{{"topic":{topic},"partition":{partition},"offset":{offset},"timestamp":{timestamp}"#),
+        out,
+    );
+    for field in Field::BOTH {
+        write_json_field(field, &fields[field as usize], nests_values, out);
+    }
+    let headers: Value =
         record.headers().map(|(key, value)| json!({"key": key, "value": bytes_to_json(value)})).collect();
-    json!({
-        "topic": topic, "partition": partition, "offset": record.offset.0, "timestamp": record.timestamp.0,
-        "key": bytes_to_json(record.key), "value": bytes_to_json(record.value), "headers": headers,
-    })
+    write_text(format_args!(",\"headers\":{headers}}}\n"), out);
+}
+
+/// Writes the key or value, so that `produce --input json` restores the stored bytes. If the JSON and the schema ID do
+/// not determine those bytes, they are added in hexadecimal.
+fn write_json_field(field: Field, data: &DecodedField<'_>, nests_values: bool, out: &mut Vec<u8>) {
+    let name = field.name();
+    write_text(format_args!(",\"{name}\":"), out);
+    let Some(stored) = data.stored else { return out.extend_from_slice(b"null") };
+    let is_lossy = match &data.json {
+        Some(json) => {
+            out.extend_from_slice(json);
+            data.is_lossy()
+        }
+        None if nests_values && can_be_nested(field, stored) => {
+            let line = json_text::to_single_line(stored);
+            out.extend_from_slice(&line);
+            line.len() != stored.len()
+        }
+        // Data that starts like a schema ID is not text, even if it is valid UTF-8.
+        None if stored.starts_with(&[0]) => return write_text(bytes_to_hex_json(stored), out),
+        None => return write_text(bytes_to_json(Some(stored)), out),
+    };
+    match data.schema_id() {
+        Some(SchemaId::Prefix(id)) => write_text(format_args!(",\"{name}_schema_id\":{id}"), out),
+        Some(SchemaId::Header(guid)) => write_text(format_args!(",\"{name}_schema_id\":\"{guid}\""), out),
+        None => {}
+    }
+    if is_lossy {
+        write_text(format_args!(",\"{name}_hex\":{}", bytes_to_hex_json(stored)["hex"]), out);
+    }
+}
+
+/// Returns whether bytes without a schema are JSON that can be nested unambiguously. A JSON string, `null` and
+/// `{"hex": ..}` cannot, because they stand for text, a missing value and binary data. A key that looks like a number
+/// stays a string, like the other keys of its topic.
+fn can_be_nested(field: Field, bytes: &[u8]) -> bool {
+    match bytes.trim_ascii_start().first() {
+        Some(b'{' | b'[') => json_text::is_valid(bytes) && !is_hex_object(bytes),
+        Some(b'"' | b'n') | None => false,
+        Some(_) => field == Field::Value && bytes.trim_ascii() == bytes && json_text::is_valid(bytes),
+    }
 }

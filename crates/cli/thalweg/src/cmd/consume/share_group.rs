@@ -21,7 +21,7 @@ pub(super) async fn run(
     client: &Client,
     command: &ConsumeArgs,
     group: &str,
-    printer: &RecordPrinter,
+    printer: &mut RecordPrinter,
 ) -> Result<(), Failure> {
     let topics = names::resolve_topic_args(&Admin::new(client.clone()), &command.topic).await?;
     let topics = topics.into_iter().map(|topic| topic.name).collect();
@@ -47,7 +47,7 @@ pub(super) async fn run(
 async fn poll_and_print(
     member: &mut ShareConsumer,
     command: &ConsumeArgs,
-    printer: &RecordPrinter,
+    printer: &mut RecordPrinter,
     progress: &mut ProgressReporter,
 ) -> Result<(), Failure> {
     let follow = command.follow;
@@ -80,6 +80,14 @@ async fn poll_and_print(
         if !records.is_empty() {
             last_activity = Instant::now();
         }
+        printer.start_fetch();
+        for records in &records {
+            records.for_each(&mut |record, _| {
+                printer.request_schemas(record);
+                ControlFlow::Continue(())
+            })?;
+        }
+        printer.load_schemas().await?;
         for records in &records {
             let (count, bytes) = print_and_acknowledge(records, member, printer, &mut left, &mut out)?;
             progress.add(count, bytes);
@@ -93,7 +101,7 @@ async fn poll_and_print(
 fn print_and_acknowledge(
     records: &ShareRecords,
     member: &mut ShareConsumer,
-    printer: &RecordPrinter,
+    printer: &mut RecordPrinter,
     left: &mut u64,
     out: &mut Vec<u8>,
 ) -> Result<(u64, u64), Failure> {
@@ -105,7 +113,7 @@ fn print_and_acknowledge(
         }
         *left -= 1;
         bytes += (record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len)) as u64;
-        printer.print(&records.topic, records.partition, record, out);
+        printer.print((&records.topic, records.partition), record, out);
         printed.push(record.offset.0);
         ControlFlow::Continue(())
     })?;

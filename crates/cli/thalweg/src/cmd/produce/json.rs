@@ -1,51 +1,78 @@
 //! Parses records in JSON Lines format, as printed by `thalweg consume --output json`.
+//!
+//! Keys and values are copied as text and never parsed, so their numbers keep every digit.
 
-use record::Header;
-use serde_json::{Map, Value};
+use crate::cmd::schema::records::{Field, FieldInput, SchemaId};
+use record_filter::filter::Headers;
+use record_filter::json::object_fields;
+use schema_formats::registry::Guid;
+use serde_json::Value;
+use std::collections::BTreeMap;
 
-type Headers = Vec<(String, Option<Vec<u8>>)>;
+const KNOWN_FIELDS: &str =
+    "topic, partition, offset, timestamp, key, key_schema_id, key_hex, value, value_schema_id, value_hex, headers";
 
 /// A parsed record.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct JsonRecord {
+pub(super) struct JsonRecord<'a> {
     pub(super) partition: Option<i32>,
     pub(super) timestamp_ms: Option<i64>,
-    pub(super) key: Option<Vec<u8>>,
-    pub(super) value: Option<Vec<u8>>,
-    headers: Headers,
-}
-
-impl JsonRecord {
-    pub(super) fn headers(&self) -> impl Iterator<Item = Header<'_>> {
-        self.headers.iter().map(|(key, value)| Header { key, value: value.as_deref() })
-    }
+    pub(super) key: FieldInput<'a>,
+    pub(super) value: FieldInput<'a>,
+    pub(super) headers: Headers,
 }
 
 /// Parses one line. Unknown fields are rejected, because a misspelled name would silently drop data.
-pub(super) fn parse_json_record(line: &[u8]) -> Result<JsonRecord, String> {
-    let value: Value = serde_json::from_slice(line).map_err(|error| format!("invalid JSON: {error}"))?;
-    let Value::Object(fields) = value else { return Err("not a JSON object".to_owned()) };
+pub(super) fn parse_json_record(line: &[u8]) -> Result<JsonRecord<'_>, String> {
+    let mut fields = object_fields(line)?;
     if !fields.contains_key("value") {
         return Err("missing `value` field; use null for a tombstone".to_owned());
     }
-    let mut read = JsonRecord::default();
-    for (name, value) in &fields {
+    let (key, value) = (take_input(&mut fields, Field::Key)?, take_input(&mut fields, Field::Value)?);
+    let mut read = JsonRecord { key, value, ..JsonRecord::default() };
+    for (name, text) in fields {
         match name.as_str() {
             // Ignore the topic and offset that the record was consumed from, because it gets a new topic and offset
             // when it is produced.
             "topic" | "offset" => {}
-            "partition" => read.partition = Some(parse_number(name, value)?),
-            "timestamp" => read.timestamp_ms = Some(parse_number(name, value)?),
-            "key" => read.key = parse_bytes(name, value)?,
-            "value" => read.value = parse_bytes(name, value)?,
-            "headers" => read.headers = parse_headers(value)?,
-            _ => {
-                let known = "topic, partition, offset, timestamp, key, value, headers";
-                return Err(format!("unknown field `{}`; valid fields are {known}", name.escape_debug()));
-            }
+            "partition" => read.partition = Some(parse_number(&name, &parse_value(text)?)?),
+            "timestamp" => read.timestamp_ms = Some(parse_number(&name, &parse_value(text)?)?),
+            "headers" => read.headers = parse_headers(&parse_value(text)?)?,
+            _ => return Err(format!("unknown field `{}`; valid fields are {KNOWN_FIELDS}", name.escape_debug())),
         }
     }
     Ok(read)
+}
+
+/// Returns whether JSON text is an object whose only field is `hex`. Such an object stands for bytes.
+pub(crate) fn is_hex_object(text: &[u8]) -> bool {
+    record_filter::json::find_field(text, "hex").is_some() && object_fields(text).is_ok_and(|fields| fields.len() == 1)
+}
+
+/// Removes the fields that describe the key or the value, and parses them.
+fn take_input<'a>(fields: &mut BTreeMap<String, &'a [u8]>, field: Field) -> Result<FieldInput<'a>, String> {
+    let name = field.name();
+    let json = fields.remove(name).unwrap_or(b"null");
+    let mut take = |suffix: &str| fields.remove(&format!("{name}_{suffix}")).map(parse_value).transpose();
+    let parse_id = |id: Value| match id.as_str().and_then(Guid::parse) {
+        Some(guid) => Ok(SchemaId::Header(guid)),
+        None => parse_number(&format!("{name}_schema_id"), &id).map(SchemaId::Prefix),
+    };
+    let invalid_hex = || format!("`{name}_hex` must be a string of hexadecimal digits, two for each byte");
+    let id = take("schema_id")?.map(parse_id).transpose()?;
+    let stored = take("hex")?.map(|digits| parse_hex(&digits).ok_or_else(invalid_hex)).transpose()?;
+    Ok(match json {
+        _ if id.is_some() || stored.is_some() => FieldInput::Decoded { json, id, stored },
+        b"null" => FieldInput::Null,
+        _ if is_hex_object(json) => FieldInput::Bytes(parse_hex_object(name, &parse_value(json)?)?),
+        // Parse a string once, to reject an escape sequence that is not valid Unicode.
+        [b'"', ..] => parse_value(json).map(|_| FieldInput::Json(json))?,
+        _ => FieldInput::Json(json),
+    })
+}
+
+fn parse_value(text: &[u8]) -> Result<Value, String> {
+    serde_json::from_slice(text).map_err(|error| format!("invalid JSON: {error}"))
 }
 
 fn parse_number<T: TryFrom<i64>>(name: &str, value: &Value) -> Result<T, String> {
@@ -53,23 +80,15 @@ fn parse_number<T: TryFrom<i64>>(name: &str, value: &Value) -> Result<T, String>
     number.ok_or_else(|| format!("`{name}` must be an integer, got {value}"))
 }
 
-/// Parses a string, `{"hex": ".."}` for arbitrary bytes, or null.
-fn parse_bytes(name: &str, value: &Value) -> Result<Option<Vec<u8>>, String> {
-    let hex = |fields: &Map<String, Value>| {
-        let digits = fields.get("hex").filter(|_| fields.len() == 1)?.as_str()?;
-        let digit = |c: char| c.to_digit(16).and_then(|digit| u8::try_from(digit).ok());
-        let digits: Vec<u8> = digits.chars().map(digit).collect::<Option<_>>()?;
-        digits.chunks(2).map(|pair| Some(pair[0] << 4 | pair.get(1)?)).collect::<Option<Vec<u8>>>()
-    };
-    let read = match value {
-        Value::Null => return Ok(None),
-        Value::String(text) => Some(text.clone().into_bytes()),
-        Value::Object(fields) => hex(fields),
-        _ => None,
-    };
-    read.map(Some).ok_or_else(|| {
-        format!("`{name}` must be a string (quote nested JSON), null, or bytes as {{\"hex\": \"00ff\"}}, got {value}")
-    })
+fn parse_hex(digits: &Value) -> Option<Vec<u8>> {
+    let digit = |c: char| c.to_digit(16).and_then(|digit| u8::try_from(digit).ok());
+    let digits: Vec<u8> = digits.as_str()?.chars().map(digit).collect::<Option<_>>()?;
+    digits.chunks(2).map(|pair| Some(pair[0] << 4 | pair.get(1)?)).collect()
+}
+
+fn parse_hex_object(name: &str, value: &Value) -> Result<Vec<u8>, String> {
+    let digits = value.as_object().filter(|fields| fields.len() == 1).and_then(|fields| fields.get("hex"));
+    digits.and_then(parse_hex).ok_or_else(|| format!("{name}: expected bytes as {{\"hex\": \"00ff\"}}, got {value}"))
 }
 
 fn parse_headers(value: &Value) -> Result<Headers, String> {
@@ -77,14 +96,19 @@ fn parse_headers(value: &Value) -> Result<Headers, String> {
     let header = |header: &Value| {
         let fields = header.as_object().filter(|fields| fields.len() == 2).ok_or_else(invalid_error)?;
         let key = fields.get("key").and_then(Value::as_str).ok_or_else(invalid_error)?;
-        Ok((key.to_owned(), parse_bytes("value", fields.get("value").ok_or_else(invalid_error)?)?))
+        let bytes = match fields.get("value").ok_or_else(invalid_error)? {
+            Value::Null => None,
+            Value::String(text) => Some(text.clone().into_bytes()),
+            other => Some(parse_hex_object("a header value that is not a string or null", other)?),
+        };
+        Ok((key.to_owned(), bytes))
     };
     value.as_array().ok_or_else(invalid_error)?.iter().map(header).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::parse_json_record;
+    use super::{FieldInput, parse_json_record};
 
     #[test]
     fn parses_hex_bytes_nulls_and_repeated_headers() {
@@ -92,9 +116,8 @@ mod tests {
             "headers":[{"key":"h","value":"\u00e9"},{"key":"h","value":null}]}"#;
         let record = parse_json_record(line).expect("the line should parse");
         assert_eq!((record.partition, record.timestamp_ms), (Some(3), Some(17)));
-        assert_eq!((&record.key, record.value.as_deref()), (&None, Some(&[0, 255][..])));
-        let headers: Vec<_> = record.headers().map(|header| (header.key, header.value)).collect();
-        assert_eq!(headers, [("h", Some("é".as_bytes())), ("h", None)]);
+        assert_eq!((record.key, record.value), (FieldInput::Null, FieldInput::Bytes(vec![0, 255])));
+        assert_eq!(record.headers, [("h".to_owned(), Some("é".into())), ("h".to_owned(), None)]);
     }
 
     #[test]
@@ -104,9 +127,12 @@ mod tests {
             ("[]", "not a JSON object"),
             (r#"{"key":"a"}"#, "missing `value`"),
             (r#"{"value":"a","headres":[]}"#, "headres"),
-            (r#"{"value":{"a":1}}"#, "a string (quote nested JSON)"),
+            (r#"{"value":1,"value":2}"#, "repeated"),
+            (r#"{"value":"\ud800"}"#, "invalid JSON"),
             (r#"{"value":{"hex":"0"}}"#, "hex"),
             (r#"{"value":{"hex":"+1"}}"#, "hex"),
+            (r#"{"value":1,"value_hex":"x"}"#, "hexadecimal"),
+            (r#"{"value":1,"value_schema_id":"x"}"#, "must be an integer"),
             (r#"{"value":"a","timestamp":"now"}"#, "must be an integer"),
             (r#"{"value":"a","headers":{"a":"b"}}"#, "a list of"),
             (r#"{"value":"a","partition":3000000000}"#, "must be an integer"),

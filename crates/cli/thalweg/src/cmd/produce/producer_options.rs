@@ -2,6 +2,7 @@
 
 use clap::{Args, ValueEnum};
 use cli_common::output::Failure;
+use cli_common::units::{parse_millis, parse_size};
 use client::{Acks, ProducerOptions};
 use record::{Codec, Compression};
 use tokio::time::Duration;
@@ -15,17 +16,17 @@ pub(crate) struct ProducerArgs {
     #[arg(long, value_name = "N", allow_hyphen_values = true)]
     compression_level: Option<i32>,
     /// Acknowledgements required before a record counts as sent
-    #[arg(long, value_enum, default_value_t = AcksArg::All)]
+    #[arg(long, value_enum, default_value_t = AcksArg::All, allow_negative_numbers = true)]
     acks: AcksArg,
-    /// Batch size in bytes before compression [default: 131072; 16384 for bench, as in Kafka's clients]
-    #[arg(long, value_name = "BYTES")]
+    /// Batch size before compression [default: 128KiB; 16KiB for bench, as in Kafka's clients]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size::<usize>)]
     batch_size: Option<usize>,
-    /// How long to wait for more records per batch, in milliseconds
-    #[arg(long, default_value_t = 5, value_name = "MS")]
-    linger: u64,
-    /// Maximum record size in bytes, including key and headers; the broker also enforces the topic's max.message.bytes
-    #[arg(long, default_value_t = 1024 * 1024, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(1..=256 << 20))]
-    max_request_size: u32,
+    /// How long to wait for more records per batch; a number without a unit is in milliseconds
+    #[arg(long, default_value = "5ms", value_name = "DURATION", value_parser = parse_millis::<u32>)]
+    linger: u32,
+    /// Maximum record size, including key and headers; the broker also enforces the topic's max.message.bytes
+    #[arg(long, default_value = "1MiB", value_name = "SIZE", value_parser = parse_request_size)]
+    max_request_size: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -45,6 +46,11 @@ fn parse_codec(name: &str) -> Result<Codec, String> {
     Codec::from_name(name).ok_or_else(|| format!("`{name}` is not one of none, gzip, snappy, lz4, zstd"))
 }
 
+fn parse_request_size(text: &str) -> Result<usize, String> {
+    let size = Some(parse_size(text)?).filter(|size| (1..=256 << 20).contains(size));
+    size.ok_or_else(|| "expected a size from 1 byte to 256MiB".to_owned())
+}
+
 impl ProducerArgs {
     /// Returns the producer options. `batch_bytes` is used if `--batch-size` is not given.
     pub(crate) fn producer_options(&self, batch_bytes: usize, timeout: Duration) -> Result<ProducerOptions, Failure> {
@@ -56,10 +62,10 @@ impl ProducerArgs {
                 AcksArg::Leader => Acks::Leader,
                 AcksArg::All => Acks::All,
             },
-            linger: Duration::from_millis(self.linger),
+            linger: Duration::from_millis(self.linger.into()),
             batch_bytes: self.batch_size.unwrap_or(batch_bytes).max(1),
             compression,
-            request_bytes_max: self.max_request_size as usize,
+            request_bytes_max: self.max_request_size,
             delivery_timeout: timeout,
             ..ProducerOptions::default()
         })

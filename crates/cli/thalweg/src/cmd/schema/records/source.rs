@@ -1,0 +1,140 @@
+//! Where `produce` and `consume` find schemas: a registry's HTTP API, or the cluster's `_schemas` topic.
+
+use super::SchemaId;
+use crate::cmd::schema::write_registry_change;
+use clap::Args;
+use cli_common::options::ConnectionArgs;
+use cli_common::output::Failure;
+use client::{Client, Isolation};
+use schema_formats::registry::{NewSchema, RegistryChange, RegistryState, VersionSelector};
+use schema_formats::{Schema, SchemaType};
+use schema_registry::{RegistryClient, SCHEMAS_TOPIC};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use types::ErrorCode;
+
+/// Maximum number of cached schemas.
+const MAX_CACHED_SCHEMAS: usize = 10_000;
+/// The ListOffsets timestamp for the end of a partition.
+const LATEST_TIMESTAMP: i64 = -1;
+
+#[derive(Args, Clone, Default)]
+pub(super) struct RegistryArgs {
+    /// Schema registry [default: schema.registry.url in the client config, or else the cluster's _schemas topic]
+    #[arg(long, value_name = "URL", conflicts_with = "raw")]
+    schema_registry: Option<String>,
+}
+
+/// A registry, and the schemas that were found in it.
+pub(super) struct SchemaSource {
+    registry: Registry,
+    cache: BTreeMap<SchemaId, Arc<Schema>>,
+}
+
+enum Registry {
+    Http(RegistryClient),
+    /// The `_schemas` topic, as it was read up to `end_offset`.
+    Topic {
+        client: Client,
+        state: Box<RegistryState>,
+        end_offset: i64,
+    },
+}
+
+impl SchemaSource {
+    /// Selects the registry, without contacting it.
+    pub(super) fn new(args: &RegistryArgs, connection: &ConnectionArgs, client: &Client) -> Result<Self, Failure> {
+        let settings = connection.load_client_config()?;
+        let config = |name: &str| settings.get(name).map(str::to_owned);
+        let registry = match args.schema_registry.as_deref().or_else(|| settings.get("schema.registry.url")) {
+            Some(url) => Registry::Http(RegistryClient::new(url, &config).map_err(Failure::msg)?),
+            None => Registry::Topic { client: client.clone(), state: Box::default(), end_offset: 0 },
+        };
+        Ok(SchemaSource { registry, cache: BTreeMap::new() })
+    }
+
+    pub(super) fn is_http(&self) -> bool {
+        matches!(self.registry, Registry::Http(_))
+    }
+
+    /// Reads the `_schemas` topic again if it has grown. Does nothing for an HTTP registry.
+    pub(super) async fn refresh(&mut self) -> Result<(), client::Error> {
+        let Registry::Topic { client, state, end_offset } = &mut self.registry else { return Ok(()) };
+        match client.refresh_topic(SCHEMAS_TOPIC, false).await {
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => return Ok(()),
+            described => described?,
+        };
+        let (end, _) = client.list_offset(SCHEMAS_TOPIC, 0, LATEST_TIMESTAMP, Isolation::ReadCommitted).await?;
+        if end != *end_offset {
+            **state = schema_registry::load_schemas(client).await?;
+            *end_offset = end;
+        }
+        Ok(())
+    }
+
+    /// Empties the cache if it is full.
+    pub(super) fn trim_cache(&mut self) {
+        if self.cache.len() >= MAX_CACHED_SCHEMAS {
+            self.cache.clear();
+        }
+    }
+
+    pub(super) fn cached(&self, id: SchemaId) -> Option<&Arc<Schema>> {
+        self.cache.get(&id)
+    }
+
+    /// Returns and caches a schema, or returns `None` if it is not registered.
+    pub(super) async fn find(&mut self, id: SchemaId) -> Result<Option<Arc<Schema>>, String> {
+        if let Some(schema) = self.cache.get(&id) {
+            return Ok(Some(Arc::clone(schema)));
+        }
+        let found = match (&self.registry, id) {
+            (Registry::Http(registry), SchemaId::Prefix(id)) => registry.schema_by_id(id).await?,
+            (Registry::Http(registry), SchemaId::Header(guid)) => registry.schema_by_guid(guid).await?,
+            (Registry::Topic { state, .. }, id) => {
+                // These lookups fail only if the schema is not registered.
+                let version = match id {
+                    SchemaId::Prefix(id) => state.schema_by_id(id, None).ok(),
+                    SchemaId::Header(guid) => state.schema_by_guid(&guid.to_string()).ok().map(|(version, _)| version),
+                };
+                version.map(|version| state.parse_version_schema(version)).transpose().map_err(|error| error.message)?
+            }
+        };
+        Ok(found.map(|schema| Arc::clone(self.cache.entry(id).or_insert(Arc::new(schema)))))
+    }
+
+    /// Returns the subject for a topic's `key` or `value` schemas.
+    pub(super) fn subject_for_topic(&self, topic: &str, field: &str) -> String {
+        match &self.registry {
+            Registry::Http(_) => format!("{topic}-{field}"),
+            Registry::Topic { state, .. } => state.subject_for_topic(topic, field),
+        }
+    }
+
+    /// Returns the schema ID of a subject's version, or `None` if the subject or the version does not exist.
+    pub(super) async fn version_id(&self, subject: &str, version: VersionSelector) -> Result<Option<i32>, String> {
+        match &self.registry {
+            Registry::Http(registry) => registry.version_id(subject, version).await,
+            Registry::Topic { state, .. } => Ok(state.find_version(subject, version, false).ok().map(|found| found.id)),
+        }
+    }
+
+    /// Registers a schema under `subject` unless it is there already, and returns its ID.
+    pub(super) async fn register(
+        &mut self,
+        subject: &str,
+        kind: SchemaType,
+        schema: NewSchema,
+    ) -> Result<i32, Failure> {
+        let client = match &self.registry {
+            Registry::Http(registry) => {
+                return registry.register(subject, kind, &schema.text).await.map_err(Failure::msg);
+            }
+            Registry::Topic { client, .. } => client,
+        };
+        let change = RegistryChange::Register { subject: subject.to_owned(), schema, normalize: false };
+        let id = write_registry_change(client, change).await?["id"].as_i64().and_then(|id| i32::try_from(id).ok());
+        self.refresh().await?;
+        Ok(id.expect("the response to a registration should contain the schema ID"))
+    }
+}
