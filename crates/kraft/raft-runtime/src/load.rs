@@ -416,6 +416,8 @@ fn raft_timeouts(config: &NodeConfig) -> QuorumTimeouts {
         fetch_wait: defaults.fetch_wait.min(fetch_timeout / 4),
         fetch_request_timeout: duration_config(config, "controller.quorum.request.timeout.ms"),
         retry_backoff: duration_config(config, "controller.quorum.retry.backoff.ms").max(Duration::from_millis(1)),
+        election_backoff_max: duration_config(config, "controller.quorum.election.backoff.max.ms")
+            .max(Duration::from_millis(1)),
         ..defaults
     }
 }
@@ -543,6 +545,8 @@ mod tests {
         assert_eq!(read(""), raft::QuorumTimeouts { fetch_request_timeout, retry_backoff, ..Default::default() });
         let set = read("controller.quorum.election.timeout.ms=1500\ncontroller.quorum.fetch.timeout.ms=7000");
         assert_eq!(set.election_timeout, Duration::from_millis(1_500));
+        let backoff = |ms: u64| read(&format!("controller.quorum.election.backoff.max.ms={ms}")).election_backoff_max;
+        assert_eq!((backoff(30), backoff(0)), (Duration::from_millis(30), Duration::from_millis(1)));
         assert_eq!(set.fetch_timeout, Duration::from_millis(7_000));
         assert_eq!(set.fetch_wait, Duration::from_millis(500));
         assert_eq!(read("controller.quorum.fetch.timeout.ms=400").fetch_wait, Duration::from_millis(100));

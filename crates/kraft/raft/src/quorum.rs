@@ -60,6 +60,9 @@ pub struct QuorumTimeouts {
     /// After the leader is lost, the voters start their elections one after another, this far apart. This makes it
     /// unlikely that two voters become candidates at the same time.
     pub election_stagger: Duration,
+    /// `controller.quorum.election.backoff.max.ms`. Limits the random wait before the first election and after a lost
+    /// one, which is otherwise up to six times `election_stagger`.
+    pub election_backoff_max: Duration,
 }
 
 impl QuorumTimeouts {
@@ -79,6 +82,7 @@ impl Default for QuorumTimeouts {
             fetch_wait: Duration::from_millis(500),
             retry_backoff: Duration::from_millis(50),
             election_stagger: Duration::from_millis(40),
+            election_backoff_max: Duration::from_millis(1_000),
         }
     }
 }

@@ -106,10 +106,16 @@ impl NodeEnvironment {
     /// Returns an environment with the real clock and disk, seeded from the current time and process ID.
     #[must_use]
     pub fn real() -> Self {
+        Self::real_with_disk(RealDisk::new())
+    }
+
+    /// Returns the environment of [`NodeEnvironment::real`], with `disk` as its file system.
+    #[must_use]
+    pub fn real_with_disk(disk: RealDisk) -> Self {
         let clock = RealClock::start();
         let now = u64::try_from(clock.wall_time().0).unwrap_or(0);
         let seed = now ^ (u64::from(std::process::id()) << 32) ^ clock.start_nanos;
-        let disk = FileLimitedDisk::new(Arc::new(RealDisk::new()), partition_log::segments_open_max());
+        let disk = FileLimitedDisk::new(Arc::new(disk), partition_log::segments_open_max());
         let disk = disk.with_spare_descriptors("/dev/null".into(), |error| {
             tracing::warn!(%error, "out of file descriptors; closing idle segments and retrying. Raise the limit on open files");
         });

@@ -41,7 +41,7 @@ pub(super) const REGISTRATION_VERSION: i16 = 4;
 pub(crate) const HEARTBEAT_VERSION: i16 = 2;
 /// The timeout for requests to the controller.
 const CONTROLLER_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// The interval between registration attempts, and between heartbeats while the broker is fenced, in ms.
+/// The longest interval between registration attempts, and between heartbeats while the broker is fenced, in ms.
 const RETRY_MS: i64 = 50;
 
 /// A node's registration requests.
@@ -146,6 +146,12 @@ impl BrokerLifecycle {
         }
     }
 
+    /// Returns when to repeat a registration or a heartbeat that did not unfence the broker. A retry never waits longer
+    /// than a regular heartbeat.
+    fn retry_at(&self, now: MonotonicTime) -> MonotonicTime {
+        now.plus_millis(RETRY_MS.min(self.interval_ms))
+    }
+
     /// Sends a heartbeat to every voter if this node may not know which one is the active controller.
     /// A node whose metadata disk hangs does not notice a controller election. Broadcasting ensures that its heartbeats
     /// still reach the new controller, so that the broker keeps its session.
@@ -178,11 +184,20 @@ impl BrokerLifecycle {
             is_starting.then(|| self.broker.context.config.get_i64("initial.broker.registration.timeout.ms"));
         match self.deadlines.on_failure(now, failure.code, limit_ms) {
             FailureAction::Wait => {}
+            // The first nodes of a new cluster are expected to wait for the others.
+            FailureAction::Warn if self.has_never_found_a_controller() => {
+                tracing::info!(why = %failure.message, "waiting for the controller")
+            }
             FailureAction::Warn => tracing::warn!(why = %failure.message, "waiting for the controller"),
             FailureAction::GiveUp => {
                 self.broker.context.halt.set(format!("the node failed to join the cluster: {}", failure.message))
             }
         }
+    }
+
+    fn has_never_found_a_controller(&self) -> bool {
+        let context = &self.broker.context;
+        context.quorum.no_leader_error().is_some() && context.image().brokers().next().is_none()
     }
 
     /// Returns an error that explains why a registration or heartbeat failed and how to fix it. The controller's
@@ -239,7 +254,7 @@ impl BrokerLifecycle {
             drop(sender.send(response));
         });
         self.stage = LifecycleStage::Registering(receiver);
-        self.next = now.plus_millis(RETRY_MS);
+        self.next = self.retry_at(now);
     }
 
     fn on_registration_response(
@@ -247,7 +262,7 @@ impl BrokerLifecycle {
         now: MonotonicTime,
         resp: Result<Option<BrokerRegistrationResponse>, ApiError>,
     ) {
-        self.next = now.plus_millis(RETRY_MS);
+        self.next = self.retry_at(now);
         let code = match &resp {
             Ok(None) => ErrorCode::None,
             Ok(Some(response)) => ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError),
@@ -319,7 +334,7 @@ impl BrokerLifecycle {
                 if response.should_shut_down {
                     self.broker.context.lifecycle_stage.store(lifecycle_stage::SHUTDOWN_APPROVED, Ordering::Release);
                 } else if response.is_fenced {
-                    self.next = now.plus_millis(RETRY_MS);
+                    self.next = self.retry_at(now);
                 } else {
                     self.start_serving();
                 }
@@ -332,7 +347,7 @@ impl BrokerLifecycle {
                 self.stage = LifecycleStage::New;
                 self.next = now;
             }
-            (_, ErrorCode::NotController | ErrorCode::RequestTimedOut) => self.next = now.plus_millis(RETRY_MS),
+            (_, ErrorCode::NotController | ErrorCode::RequestTimedOut) => self.next = self.retry_at(now),
             (resp, code) => {
                 let reason = resp.err().map(|error| error.message).unwrap_or_default();
                 tracing::error!(?code, %reason, "the controller rejected a heartbeat");

@@ -254,6 +254,7 @@ impl Node {
             self.on_demand_threads.iter().chain(self.lag.iter().map(|(_, lag)| lag)).cloned().collect();
         let mut pools = PoolSchedule::default();
         let committers = self.on_demand_committers.clone();
+        let short_tick = self.short_tick_interval();
         let body = self.tick_loop(move |_| {
             let _panic_guard = broker.context.halt.panic_guard("housekeeping");
             // Start these first, because the tick may wait for the disk.
@@ -261,10 +262,17 @@ impl Node {
             background.tick(broker.context.clock.monotonic(), broker.context.clock.wall_time());
             prepared.iter().for_each(|thread| thread.start_if_needed(&broker));
             pools.tick(&broker);
-            if broker.context.is_ready() { TICK_INTERVAL } else { SHORT_TICK_INTERVAL }
+            if broker.context.is_ready() { TICK_INTERVAL } else { short_tick }
         });
         self.housekeeping_threads.push(std::thread::Builder::new().name("housekeeping".into()).spawn(body)?);
         self.start_log_dir_mover()
+    }
+
+    /// Returns the tick interval of a node that waits for the controller: [`SHORT_TICK_INTERVAL`], or the heartbeat
+    /// interval if that is shorter.
+    fn short_tick_interval(&self) -> Duration {
+        let heartbeat_ms = self.broker.context.config.get_i64("broker.heartbeat.interval.ms").max(1);
+        SHORT_TICK_INTERVAL.min(Duration::from_millis(heartbeat_ms.unsigned_abs()))
     }
 
     /// Starts the heartbeat thread.
@@ -275,6 +283,7 @@ impl Node {
     ) -> std::io::Result<()> {
         let broker = Arc::clone(&self.broker);
         let mut heartbeat = HeartbeatThreadState::new(Arc::clone(&broker), registration, listeners);
+        let short_tick = self.short_tick_interval();
         let body = self.tick_loop(move |_| {
             let _panic_guard = broker.context.halt.panic_guard("the heartbeat thread");
             telemetry::enable_nonblocking_logging();
@@ -282,7 +291,7 @@ impl Node {
             if broker.context.lifecycle_stage.load(Ordering::Acquire) == lifecycle_stage::SERVING {
                 TICK_INTERVAL
             } else {
-                SHORT_TICK_INTERVAL
+                short_tick
             }
         });
         self.housekeeping_threads.push(std::thread::Builder::new().name("heartbeat".into()).spawn(body)?);

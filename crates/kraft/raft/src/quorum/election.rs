@@ -422,8 +422,9 @@ impl Quorum {
     /// Waits for a short random time before starting an election. Used after a lost election and before the first
     /// election. If another candidate has won, this node will learn of it during the wait.
     fn back_off_election(&mut self, out: &mut Vec<RaftOutput>) {
-        let delay = self.settings.timeouts.election_stagger * 2
-            + self.random_jitter(self.settings.timeouts.election_stagger * 4);
+        let timing = self.settings.timeouts;
+        let step = timing.election_stagger.min(timing.election_backoff_max / 6);
+        let delay = step * 2 + self.random_jitter(step * 4);
         let deadline = self.now.plus(delay);
         self.transition_to(Role::Unattached { deadline }, out);
     }

@@ -60,13 +60,21 @@ pub struct RealDisk {
     /// An open descriptor for each directory passed to [`Disk::track_write_errors`]. The descriptor is opened before
     /// the first write and is used to sync the directory's file system, so that no write error is missed.
     sync_fd_by_dir: Mutex<BTreeMap<PathBuf, Arc<File>>>,
+    skips_syncs: bool,
 }
 
 impl RealDisk {
     /// Creates a disk that tracks no directories for write errors yet.
     #[must_use]
     pub const fn new() -> Self {
-        Self { sync_fd_by_dir: Mutex::new(BTreeMap::new()) }
+        Self { sync_fd_by_dir: Mutex::new(BTreeMap::new()), skips_syncs: false }
+    }
+
+    /// Creates a disk whose syncs do nothing, for data that is deleted when the process that owns it exits. Such data
+    /// survives a killed process, but not a power loss.
+    #[must_use]
+    pub const fn without_syncs() -> Self {
+        Self { sync_fd_by_dir: Mutex::new(BTreeMap::new()), skips_syncs: true }
     }
 
     fn fd_for_sync(&self, path: &Path) -> io::Result<Arc<File>> {
@@ -80,7 +88,10 @@ impl RealDisk {
 }
 
 #[derive(Debug)]
-struct RealFile(File);
+struct RealFile {
+    file: File,
+    skips_syncs: bool,
+}
 
 #[derive(Debug)]
 struct RealLock {
@@ -94,7 +105,7 @@ impl DiskFile for RealFile {
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         let mut done = 0;
         while done < buf.len() {
-            match self.0.read_at(&mut buf[done..], position + done as u64) {
+            match self.file.read_at(&mut buf[done..], position + done as u64) {
                 Ok(0) => break,
                 Ok(n) => done += n,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -109,11 +120,11 @@ impl DiskFile for RealFile {
         let mut done = 0;
         while done < total {
             let (iovecs, count) = io_slices(bufs, done, next_write_len(position + done as u64, total - done));
-            match rustix::io::pwritev(&self.0, &iovecs[..count], position + done as u64) {
+            match rustix::io::pwritev(&self.file, &iovecs[..count], position + done as u64) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(n) => done += n,
                 Err(rustix::io::Errno::INTR) => {}
-                Err(rustix::io::Errno::NOSPC) if emergency_space::release_for_file(&self.0) => {}
+                Err(rustix::io::Errno::NOSPC) if emergency_space::release_for_file(&self.file) => {}
                 Err(error) => return Err(error.into()),
             }
         }
@@ -121,19 +132,19 @@ impl DiskFile for RealFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.0.sync_data()
+        if self.skips_syncs { Ok(()) } else { self.file.sync_data() }
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
+        self.file.set_len(len)
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        Ok(self.file.metadata()?.len())
     }
 
     fn drop_cache(&self) -> io::Result<()> {
-        rustix::fs::fadvise(&self.0, 0, None, rustix::fs::Advice::DontNeed).map_err(io::Error::from)
+        rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed).map_err(io::Error::from)
     }
 
     /// Checks whether the range is in the page cache, using `cachestat` if available. `cachestat` also counts pages
@@ -141,7 +152,7 @@ impl DiskFile for RealFile {
     /// Pages are read in order, so the earlier bytes need no such check.
     fn is_in_page_cache(&self, position: u64, len: usize) -> bool {
         let end = position + len as u64;
-        match cachestat::is_cached(&self.0, position, len) {
+        match cachestat::is_cached(&self.file, position, len) {
             Some(cached) => cached && self.is_cached_at(end - 1),
             None => (position..end)
                 .step_by(CACHE_PROBE_STRIDE_BYTES)
@@ -157,7 +168,7 @@ impl DiskFile for RealFile {
         let nowhere = OpenOptions::new().write(true).open("/dev/null")?;
         let (mut at, mut left) = (position, len);
         while left > 0 {
-            match rustix::io::retry_on_intr(|| rustix::fs::sendfile(&nowhere, &self.0, Some(&mut at), left))? {
+            match rustix::io::retry_on_intr(|| rustix::fs::sendfile(&nowhere, &self.file, Some(&mut at), left))? {
                 0 => break,
                 sent => left -= sent,
             }
@@ -166,11 +177,11 @@ impl DiskFile for RealFile {
     }
 
     fn write_back(&self, position: u64, len: u64) -> io::Result<()> {
-        write_back::write_back(&self.0, position, len, write_back::WRITE_AND_WAIT_FLAGS)
+        write_back::write_back(&self.file, position, len, write_back::WRITE_AND_WAIT_FLAGS)
     }
 
     fn start_write_back(&self, position: u64, len: u64) -> io::Result<()> {
-        write_back::write_back(&self.0, position, len, write_back::START_WRITE_FLAGS)
+        write_back::write_back(&self.file, position, len, write_back::START_WRITE_FLAGS)
     }
 
     fn evict_from_cache(&self, position: u64, len: usize) {
@@ -180,11 +191,11 @@ impl DiskFile for RealFile {
         let before = position % MAX_FOLIO_BYTES;
         let len = NonZeroU64::new(before + len as u64);
         // Ignore errors, because `fadvise` is only a hint. The kernel eventually evicts any pages that stay cached.
-        let _advice = len.map(|len| rustix::fs::fadvise(&self.0, position - before, Some(len), Advice::DontNeed));
+        let _advice = len.map(|len| rustix::fs::fadvise(&self.file, position - before, Some(len), Advice::DontNeed));
     }
 
     fn fd(&self) -> Option<BorrowedFd<'_>> {
-        Some(self.0.as_fd())
+        Some(self.file.as_fd())
     }
 }
 
@@ -206,7 +217,7 @@ impl RealFile {
         // If the probe is unsupported by the file system, is interrupted or fails, report the byte as cached. The
         // actual read will surface any real error.
         !matches!(
-            rustix::io::preadv2(&self.0, &mut iovecs, position, ReadWriteFlags::NOWAIT),
+            rustix::io::preadv2(&self.file, &mut iovecs, position, ReadWriteFlags::NOWAIT),
             Err(rustix::io::Errno::AGAIN)
         )
     }
@@ -228,7 +239,8 @@ impl Disk for RealDisk {
                 options.write(true).create(true).truncate(true);
             }
         }
-        Ok(Arc::new(RealFile(emergency_space::retry_if_full(path, || options.open(path))?)))
+        let file = emergency_space::retry_if_full(path, || options.open(path))?;
+        Ok(Arc::new(RealFile { file, skips_syncs: self.skips_syncs }))
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
@@ -292,11 +304,11 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        File::open(path)?.sync_all()
+        if self.skips_syncs { Ok(()) } else { File::open(path)?.sync_all() }
     }
 
     fn sync_filesystem(&self, path: &Path) -> io::Result<()> {
-        Ok(rustix::fs::syncfs(self.fd_for_sync(path)?)?)
+        if self.skips_syncs { Ok(()) } else { Ok(rustix::fs::syncfs(self.fd_for_sync(path)?)?) }
     }
 
     fn track_write_errors(&self, path: &Path) -> io::Result<()> {

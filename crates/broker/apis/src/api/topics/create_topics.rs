@@ -9,6 +9,7 @@ use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequ
 use protocol::messages::create_topics_response::CreatableTopicResult;
 use std::borrow::Cow;
 use std::sync::Arc;
+use tokio::time::{Duration, Instant};
 use types::{ApiError, ErrorCode};
 
 pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: CreateTopicsRequest<'_>) -> Reply {
@@ -98,5 +99,19 @@ pub(crate) async fn auto_create_topics(
                 names.iter().map(|name| AutoCreateResult { name: (*name).clone(), code: error.code }).collect()
             }
         };
+    wait_for_local_metadata(context, &created).await;
     created.into_iter().chain(denied).collect()
+}
+
+/// Waits briefly until this broker's metadata includes the `created` topics. The controller's response can overtake
+/// the metadata log, and a client that gets LEADER_NOT_AVAILABLE backs off for much longer than the log takes.
+async fn wait_for_local_metadata(context: &NodeContext, created: &[AutoCreateResult]) {
+    const TIMEOUT: Duration = Duration::from_millis(100);
+    const POLL_INTERVAL: Duration = Duration::from_millis(1);
+    let deadline = Instant::now() + TIMEOUT;
+    for topic in created.iter().filter(|topic| matches!(topic.code, ErrorCode::None | ErrorCode::TopicAlreadyExists)) {
+        while context.image().topics().by_name(&topic.name).is_none() && Instant::now() < deadline {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
 }
