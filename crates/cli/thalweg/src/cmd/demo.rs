@@ -9,23 +9,23 @@ mod nodes;
 mod rides;
 mod tiered;
 
+use super::local_cluster::{DataDir, LocalCluster};
 use super::server::child_processes::start_demo_console;
 use clap::Args;
 use cli_common::options::{LogOptions, parse_name_value};
 use cli_common::output::{Failure, format_bytes, format_thousands, print_line};
+use cli_common::runtime::block_on;
 use cli_common::shell_command;
 use cli_common::time::now_ms;
 use config::Properties;
 use indicatif::{ProgressBar, ProgressStyle};
-use nodes::{DemoCluster, NodeKillReport, run_on_thread};
+use nodes::{NodeKillReport, run_on_thread};
 use rides::{DemoPlan, RidesReport};
 use rustix::process::Signal;
 use server::Node;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 
-/// Maximum number of names tried for the temporary directory.
-const MAX_TEMP_DIR_ATTEMPTS: u32 = 100;
 /// Default bootstrap address of the CLI commands.
 const DEFAULT_ADDRESS: &str = "127.0.0.1:9092";
 const INTERRUPTED_MESSAGE: &str = "stopped by a signal before every record was checked";
@@ -97,7 +97,7 @@ pub(crate) fn run(command: &DemoArgs) -> Result<(), Failure> {
     }
     // Log only warnings so that the output fits on one screen.
     command.log.init("warn".parse().map_err(Failure::msg)?);
-    let data = DemoDataDir::new(command.data.as_deref())?;
+    let data = DataDir::new(command.data.as_deref(), "demo")?;
     if command.tiered {
         return run_tiered(command, &data.path);
     }
@@ -153,7 +153,7 @@ fn run_tiered(command: &DemoArgs, data: &Path) -> Result<(), Failure> {
 /// Runs the surge pricing demo on a new node or an existing cluster.
 fn run_surge(command: &DemoArgs) -> Result<(), Failure> {
     let executable = cli_common::sql::executable_path()?;
-    let data = DemoDataDir::new(command.data.as_deref())?;
+    let data = DataDir::new(command.data.as_deref(), "demo")?;
     // Keep the streams state outside the node's log directory, which must contain only topic data.
     let (topics, state) = (data.path.join("node"), data.path.join("streams"));
     let node = match command.bootstrap {
@@ -183,13 +183,18 @@ fn run_surge(command: &DemoArgs) -> Result<(), Failure> {
 
 /// Runs the demo on several nodes, one of which is killed.
 fn run_multi_node(command: &DemoArgs, count: i32, data: &Path) -> Result<(), Failure> {
-    let mut nodes = DemoCluster::start(count, data, super::storage::new_cluster_id()?, !command.once)?;
-    let bootstrap = nodes.bootstrap();
+    let mut cluster = nodes::start(count, data, !command.once)?;
+    let outcome = run_on_cluster(command, &mut cluster);
+    outcome.and(block_on(cluster.stop()))
+}
+
+fn run_on_cluster(command: &DemoArgs, cluster: &mut LocalCluster) -> Result<(), Failure> {
+    let (count, bootstrap) = (cluster.nodes().len(), cluster.bootstrap());
     print_line(format_args!("{count} nodes are running at {bootstrap}\n"))?;
     let plan = DemoPlan { replicas: 3, ..build_demo_plan(command, &bootstrap) };
     let log_status = || tracing::info!("the demo nodes are running, each in its own process");
     let job = async {
-        let (rides, killed) = nodes.run_with_node_kill(&plan).await?;
+        let (rides, killed) = nodes::run_with_node_kill(cluster, &plan).await?;
         let played = run_on_thread("demo", move || run_scenarios_after_rides(&plan, rides))?
             .await
             .map_err(nodes::internal_error)??;
@@ -255,49 +260,7 @@ fn start_node_with(command: &DemoArgs, data: &Path, set: impl FnOnce(&mut Proper
     command.set.iter().for_each(|(name, value)| properties.set(name.as_str(), value.as_str()));
     let config = super::storage::check_config(&properties, "the demo", |warning| tracing::warn!("{warning}"))?;
     super::storage::format_empty(&config)?;
-    super::server::start_node(config)
-}
-
-/// The data directory. A temporary one is deleted on drop.
-struct DemoDataDir {
-    path: PathBuf,
-    is_temporary: bool,
-}
-
-impl DemoDataDir {
-    /// Uses the `explicit` directory if one is given, and otherwise creates a new directory in the system's temporary
-    /// directory. A temporary directory that already exists is never reused or removed, because it belongs to another
-    /// user or to a demo that was killed.
-    fn new(explicit: Option<&Path>) -> Result<DemoDataDir, Failure> {
-        if let Some(path) = explicit {
-            return Ok(DemoDataDir { path: path.to_owned(), is_temporary: false });
-        }
-        let dir = std::env::temp_dir();
-        for attempt in 0..MAX_TEMP_DIR_ATTEMPTS {
-            let path = dir.join(format!("thalweg-demo-{}-{attempt}", std::process::id()));
-            match std::fs::create_dir(&path) {
-                Ok(()) => return Ok(DemoDataDir { path, is_temporary: true }),
-                Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
-                Err(error) => {
-                    let path = path.display();
-                    return Err(Failure::msg(format!(
-                        "cannot create {path}: {error}; specify a directory with --data"
-                    )));
-                }
-            }
-        }
-        Err(Failure::msg(format!("{} has too many demo directories; specify a directory with --data", dir.display())))
-    }
-}
-
-impl Drop for DemoDataDir {
-    fn drop(&mut self) {
-        if self.is_temporary
-            && let Err(error) = std::fs::remove_dir_all(&self.path)
-        {
-            eprintln!("thalweg: failed to remove {}: {error}", self.path.display());
-        }
-    }
+    super::server::start_node(config, partition_log::RealDisk::new())
 }
 
 fn build_demo_plan(command: &DemoArgs, bootstrap: &str) -> DemoPlan {
@@ -380,19 +343,4 @@ fn print_results(
             format_thousands(accounts_report.aborted),
         ),
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn temporary_directory_is_never_reused() {
-        let first = DemoDataDir::new(None).expect("the directory should be created");
-        let second = DemoDataDir::new(None).expect("a second directory should be created");
-        assert_ne!(first.path, second.path);
-        let (second_path, path) = (second.path.clone(), first.path.clone());
-        drop(first);
-        assert!(!path.exists() && second_path.exists());
-    }
 }

@@ -1,10 +1,13 @@
-//! `thalweg server`: builds a node configuration from the arguments and runs the node.
+//! `thalweg server`: builds a node configuration and runs the node. Options override `KAFKA_*` variables, which
+//! override the config file.
 
 pub(super) mod child_processes;
+mod open_listeners;
 mod record_schemas;
 
+use crate::cmd::environment::Environment;
 use crate::cmd::http_services::ConsoleOptions;
-use crate::cmd::storage::{check_config, format_empty};
+use crate::cmd::storage::{DefaultClusterId, format_at_startup};
 use clap::Args;
 use cli_common::examples;
 use cli_common::hardening::{disable_core_dumps, restrict_umask};
@@ -14,6 +17,7 @@ use cli_common::properties::load_properties;
 use cli_common::signals::ShutdownSignals;
 use cli_common::systemd::{READY, STOPPING, notify};
 use config::{NodeConfig, Properties};
+use partition_log::RealDisk;
 use record_schemas::RegisteredSchemas;
 use schema_registry::ClusterConnectionConfig;
 use server::{Node, NodeEnvironment};
@@ -27,7 +31,7 @@ use tokio::time::Duration;
 /// Interval between checks for a fatal node failure.
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between readiness checks at startup.
-const READY_CHECK: Duration = Duration::from_millis(5);
+const READY_CHECK: Duration = Duration::from_millis(1);
 
 #[derive(Args)]
 #[command(after_help = examples!(
@@ -47,9 +51,12 @@ pub(crate) struct ServerArgs {
     /// Client listener address; port 0 picks a free port [default without --config: 127.0.0.1:9092]
     #[arg(long, short, value_name = "HOST:PORT")]
     listen: Option<String>,
-    /// Set a config; may be repeated
+    /// Set a config, overriding the file and environment variables such as `KAFKA_NUM_PARTITIONS`; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_name_value)]
     set: Vec<(String, String)>,
+    /// Format empty storage with this cluster ID if the environment variable `CLUSTER_ID` is not set
+    #[arg(long, value_name = "ID")]
+    default_cluster_id: Option<String>,
     /// Also run a schema registry at this address, such as 127.0.0.1:8081 (sets `thalweg.schema.registry.listen`)
     #[arg(long, value_name = "HOST:PORT")]
     schema_registry: Option<String>,
@@ -70,16 +77,25 @@ pub(crate) struct ServerArgs {
     postgres: Option<String>,
     #[command(flatten)]
     log: LogOptions,
+    /// Exit when the parent process, which has this ID, exits. Passed by `thalweg dev` and `thalweg demo`
+    #[arg(long, hide = true)]
+    parent_pid: Option<i32>,
+    /// Never sync files, because the parent process deletes them when it exits
+    #[arg(long, hide = true, requires = "parent_pid")]
+    no_sync: bool,
 }
 
 pub(crate) fn run(command: &ServerArgs) -> Result<(), Failure> {
+    command.parent_pid.map_or(Ok(()), exit_with_parent)?;
     command.log.init(LogLevels::default());
     restrict_umask();
     disable_core_dumps();
+    let environment = Environment::read()?;
     let mut properties = match &command.config {
         Some(path) => load_properties(path)?,
-        None => single_node_config(),
+        None => default_config(&environment),
     };
+    let has_variables = apply_environment(&environment, &mut properties);
     if let Some(listen) = &command.listen {
         set_listen(&mut properties, listen)?;
     }
@@ -101,13 +117,73 @@ pub(crate) fn run(command: &ServerArgs) -> Result<(), Failure> {
     command.console_options.apply(&mut properties)?;
     fit_to_memory_limit(&mut properties);
     let source = command.config.as_ref().map_or("the configuration".to_owned(), |path| path.display().to_string());
-    let config = check_config(&properties, &source, |warning| tracing::warn!("{warning}"))?;
-    if command.config.is_none() && format_empty(&config)? {
-        tracing::info!(dir = %config.metadata_log_dir.display(), "formatted an empty data directory as a new cluster");
+    let source = if has_variables { format!("{source} with the KAFKA_* variables") } else { source };
+    let config = open_listeners::check_or_bind_to_loopback(&properties, &source)?;
+    let default_id = match (&command.default_cluster_id, &command.config) {
+        (Some(id), _) => DefaultClusterId::Fixed(id),
+        (None, Some(_)) => DefaultClusterId::Unset,
+        (None, None) => DefaultClusterId::Random,
+    };
+    format_at_startup(&config, &environment, default_id)?;
+    if has_variables {
+        open_listeners::warn_if_open(&config);
     }
-    let node = start_node(config)?;
+    let node_id = config.node_id;
+    let node = start_node(config, if command.no_sync { RealDisk::without_syncs() } else { RealDisk::new() })?;
     let children = child_processes::start_service_processes(&node, &command.log)?;
-    serve(node, || drop(children))
+    let on_ready = || {
+        if has_variables {
+            log_kafka_startup_phrases(node_id);
+        }
+    };
+    serve_with_hook(node, on_ready, || drop(children))
+}
+
+/// Returns the configuration to which the variables are applied if there is no config file.
+fn default_config(environment: &Environment) -> Properties {
+    let describes_cluster = ["process.roles", "controller.quorum.voters", "controller.quorum.bootstrap.servers"];
+    // Variables that describe a cluster get Kafka's defaults, and not a single node's replication factors of 1.
+    let mut properties = if describes_cluster.iter().any(|name| environment.sets(name)) {
+        Properties::parse("log.dirs=thalweg-data")
+    } else {
+        single_node_config()
+    };
+    if environment.sets("log.dir") {
+        properties.set("log.dirs", "");
+    }
+    properties
+}
+
+/// Applies the `KAFKA_*` variables and logs their names. Returns whether any variable set a config.
+fn apply_environment(environment: &Environment, properties: &mut Properties) -> bool {
+    const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
+    let applied = environment.apply(properties, |warning| tracing::warn!("{warning}"));
+    if !applied.is_empty() {
+        tracing::info!(variables = applied.join(","), "applied environment variables");
+    }
+    // A listed controller that starts late, or on a new disk, becomes a voter only by joining.
+    if environment.initial_controllers.is_some() && properties.get(AUTO_JOIN).is_none() {
+        properties.set(AUTO_JOIN, "true");
+    }
+    !applied.is_empty()
+}
+
+/// Logs the phrases of Kafka's log that Testcontainers and startup scripts wait for.
+fn log_kafka_startup_phrases(node_id: i32) {
+    tracing::info!(
+        "node is ready (in Kafka's words: Transitioning from RECOVERY to RUNNING; Kafka Server started; \
+         [KafkaServer id={node_id}] started)"
+    );
+}
+
+/// Makes the kernel kill this process when its parent exits. Fails if the parent `pid` has exited already.
+fn exit_with_parent(pid: i32) -> Result<(), Failure> {
+    supervisor::exit_with_parent()
+        .map_err(|error| Failure::msg(format!("cannot watch the parent process: {error}")))?;
+    if rustix::process::getppid() == rustix::process::Pid::from_raw(pid.max(0)) {
+        return Ok(());
+    }
+    Err(Failure::msg(format!("the parent process {pid} has exited")))
 }
 
 /// Lowers the memory-related defaults that do not fit in the machine's RAM or the cgroup limit.
@@ -189,10 +265,12 @@ pub(crate) fn set_data(properties: &mut Properties, data: &Path) {
     properties.set("metadata.log.dir", "");
 }
 
-pub(crate) fn start_node(config: NodeConfig) -> Result<Node, Failure> {
+pub(crate) fn start_node(config: NodeConfig, disk: RealDisk) -> Result<Node, Failure> {
     ignore_sigquit()?;
-    let environment =
-        NodeEnvironment { release_memory: cli_common::allocator::release_memory, ..NodeEnvironment::real() };
+    let environment = NodeEnvironment {
+        release_memory: cli_common::allocator::release_memory,
+        ..NodeEnvironment::real_with_disk(disk)
+    };
     let node = Node::start(config, environment);
     let node = node.map_err(|error| Failure::msg(format!("the node failed to start: {error}")))?;
     // Enable schema validation only if the node can connect to itself as a client, which it must do to read the
@@ -210,8 +288,13 @@ const REPLACED_EXIT_CODE: i32 = 78;
 /// Announces that the node is ready, and serves until a shutdown signal or a fatal failure. Calls `stop` before
 /// stopping the node, to shut down the services that depend on the node.
 pub(crate) fn serve(node: Node, stop: impl FnOnce()) -> Result<(), Failure> {
+    serve_with_hook(node, || {}, stop)
+}
+
+/// Serves like [`serve`], and calls `on_ready` once the node serves clients.
+fn serve_with_hook(node: Node, on_ready: impl FnOnce(), stop: impl FnOnce()) -> Result<(), Failure> {
     let bound: SocketAddr = node.bound_addr();
-    let ended = wait_for_shutdown(&node, || announce_ready(bound));
+    let ended = wait_for_shutdown(&node, || announce_ready(bound).map(|()| on_ready()));
     if let Some(reason) = node.failure_reason().filter(|_| node.has_halted()) {
         if node.was_replaced() {
             telemetry::flush_logs();
@@ -311,6 +394,7 @@ fn ignore_sigquit() -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cmd::storage::check_config;
 
     #[test]
     fn single_node_listens_only_on_the_given_port() {

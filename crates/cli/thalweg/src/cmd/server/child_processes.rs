@@ -74,6 +74,10 @@ pub(super) fn start_service_processes(node: &Node, log: &LogOptions) -> Result<V
     let is_enabled = |process: &ChildProcessKind| {
         process.ports.iter().any(|(_, name, _)| non_empty_config_value(&config, name).is_some())
     };
+    if is_enabled(&SQL_SERVER) || is_enabled(&HTTP_SERVICES) {
+        // The services log in as the node. This error names the node's configs instead of those of a client.
+        node.internal_client_config().map_err(Failure::msg)?;
+    }
     let (mut sql, mut settings) = (None, BTreeMap::<String, String>::new());
     if is_enabled(&SQL_SERVER) {
         let Some(configured) = non_empty_config_value(&config, "thalweg.sql.listen") else {
@@ -131,6 +135,15 @@ pub(crate) fn start_demo_console(bootstrap: &str) -> Result<(Supervisor, String)
     let open = |address| Listener::open(address, &ListenerOptions::default());
     let listener = open("127.0.0.1:8080").or_else(|_| open("127.0.0.1:0"))?;
     let url = listener.to_string();
+    Ok((start_unsecured_service(bootstrap, ServicePort::Console, listener)?, url))
+}
+
+/// Starts one HTTP service for a cluster without security, in a child process that belongs to no node.
+pub(crate) fn start_unsecured_service(
+    bootstrap: &str,
+    port: ServicePort,
+    listener: Listener,
+) -> Result<Supervisor, Failure> {
     let launch = LaunchConfig {
         access: ClusterAccess::unsecured(bootstrap),
         settings: BTreeMap::new(),
@@ -143,11 +156,11 @@ pub(crate) fn start_demo_console(bootstrap: &str) -> Result<(Supervisor, String)
         name: HTTP_SERVICES.name,
         program: current_executable()?,
         args: vec![HTTP_SERVICES.subcommand.into(), "--log-level=warn".into()],
-        listeners: vec![(ServicePort::Console, listener)],
+        listeners: vec![(port, listener)],
         launch_config: Box::new(move || launch.clone()),
         node: None,
     };
-    Ok((supervise(spec)?, url))
+    supervise(spec)
 }
 
 fn supervise(spec: ProcessSpec) -> Result<Supervisor, Failure> {
@@ -204,8 +217,10 @@ impl ChildProcessKind {
     fn bind(&self, config: &NodeConfig, access: &ClusterAccess) -> Result<Vec<(ServicePort, Listener)>, Failure> {
         if access.anonymous == AnonymousAccess::Rejected && access.logins.is_none() {
             return Err(Failure::msg(
-                "the HTTP services require password login, but no listener accepts passwords: add a SASL_SSL \
-                 listener with sasl.enabled.mechanisms=SCRAM-SHA-512",
+                "users log in to the services with a password, but no listener accepts passwords. Keep the existing \
+                 listeners, add a SASL_SSL listener to listeners and advertised.listeners, set \
+                 sasl.enabled.mechanisms=SCRAM-SHA-512,SCRAM-SHA-256, and run `thalweg user create`. Alternatively, \
+                 `thalweg security init` writes a complete configuration",
             ));
         }
         access.cluster()?;
@@ -259,10 +274,12 @@ fn cluster_access(host: &ServiceHost) -> ClusterAccess {
     let listeners = || config.listeners.iter().filter(|listener| !listener.is_controller);
     let mechanisms = |listener: &config::Listener| -> Vec<Mechanism> {
         let names = config.listener_value(&listener.name, "sasl.enabled.mechanisms").unwrap_or_default();
-        config::list_items(names).filter_map(|name| Mechanism::parse(name).ok()).collect()
+        let enabled = config::list_items(names).filter_map(|name| Mechanism::parse(name).ok());
+        // The services pass their users' credentials on to the broker, which is not possible with a Kerberos ticket.
+        enabled.filter(|mechanism| *mechanism != Mechanism::Gssapi).collect()
     };
     // Prefer a SASL listener that accepts passwords, because that is how users log in to the services.
-    let sasl = || listeners().filter(|listener| listener.protocol.has_sasl());
+    let sasl = || listeners().filter(|listener| listener.protocol.has_sasl() && !mechanisms(listener).is_empty());
     let has_passwords = |listener: &&_| mechanisms(listener).iter().any(|one| *one != Mechanism::OauthBearer);
     let login = sasl().find(has_passwords).or_else(|| sasl().next());
     let logins = login.map(|listener| {

@@ -1,5 +1,7 @@
 //! `thalweg storage format`: the equivalent of `kafka-storage format`, with the same options.
 
+pub(super) mod at_startup;
+pub(super) mod cluster;
 mod scram;
 
 use super::load_config;
@@ -57,7 +59,9 @@ pub(crate) struct FormatArgs {
 
 pub(super) fn run(args: &FormatArgs) -> Result<(), Failure> {
     let config = load_config(&args.config, &args.set)?;
-    let cluster_id: Uuid = args.cluster_id.parse().map_err(Failure::msg)?;
+    // Store the ID as it is spelled, as Kafka does. Several spellings decode to one UUID, but nodes compare the text.
+    args.cluster_id.parse::<Uuid>().map_err(Failure::msg)?;
+    let cluster_id = args.cluster_id.as_str();
     let mut rng = os_seeded_rng()?;
     let voters = initial_voters(args, &config, &mut rng)?;
     let levels = feature_levels(args, &config)?;
@@ -73,10 +77,10 @@ pub(super) fn run(args: &FormatArgs) -> Result<(), Failure> {
     print_result(args, "formatted", &empty, &levels)
 }
 
-/// Formats the node's log directories for a new cluster if they are not formatted yet, as `thalweg server` does when it
-/// has no config file. Returns true if it formatted them. Fails if a directory is neither empty nor formatted.
+/// Formats the node's log directories for a new cluster if they are not formatted yet. Returns true if it formatted
+/// them. Fails if a directory is neither empty nor formatted.
 pub(crate) fn format_empty(config: &NodeConfig) -> Result<bool, Failure> {
-    format_with_cluster_id(config, new_cluster_id()?)
+    format_with_cluster_id(config, new_cluster_id()?, &RealDisk::new())
 }
 
 /// Generates a random cluster ID.
@@ -84,16 +88,15 @@ pub(crate) fn new_cluster_id() -> Result<Uuid, Failure> {
     Ok(Uuid::random(&mut os_seeded_rng()?))
 }
 
-/// Formats like [`format_empty`], but with the given cluster ID.
-pub(crate) fn format_with_cluster_id(config: &NodeConfig, cluster_id: Uuid) -> Result<bool, Failure> {
+/// Formats like [`format_empty`], but with the given cluster ID, and writes through `disk`.
+pub(crate) fn format_with_cluster_id(config: &NodeConfig, cluster_id: Uuid, disk: &RealDisk) -> Result<bool, Failure> {
     let dirs = all_dirs(config);
     let mut formatted = 0;
     for dir in &dirs {
         if MetaProperties::load(&RealDisk::new(), dir).map_err(Failure::msg)?.is_some() {
             formatted += 1;
-        } else if !partition_log::is_empty_dir(&RealDisk::new(), dir).map_err(Failure::msg)? {
-            let message = "is neither empty nor formatted: specify another directory with --data, or format it with `thalweg storage format`";
-            return Err(Failure::msg(format!("{} {message}", dir.display())));
+        } else {
+            check_empty(dir)?;
         }
     }
     if formatted > 0 {
@@ -102,9 +105,19 @@ pub(crate) fn format_with_cluster_id(config: &NodeConfig, cluster_id: Uuid) -> R
     let mut rng = os_seeded_rng()?;
     let voters = if config.quorum_voters.is_empty() { Some(standalone_voters(config, &mut rng)?) } else { None };
     let levels = default_feature_levels(MetadataVersion::LATEST, config);
+    let cluster_id = &cluster_id.to_string();
     LogDirFormatSpec { config, cluster_id, feature_levels: &levels, voters: voters.as_ref(), users: &[] }
-        .write(&dirs, &mut rng)?;
+        .write_to(disk, &dirs, &mut rng)?;
     Ok(true)
+}
+
+/// Fails if `dir`, which is not formatted, contains files.
+fn check_empty(dir: &Path) -> Result<(), Failure> {
+    if partition_log::is_empty_dir(&RealDisk::new(), dir).map_err(Failure::msg)? {
+        return Ok(());
+    }
+    let fix = "specify another directory with --data, or format it with `thalweg storage format`";
+    Err(Failure::msg(format!("{} is neither empty nor formatted: {fix}", dir.display())))
 }
 
 fn all_dirs(config: &NodeConfig) -> Vec<PathBuf> {
@@ -118,7 +131,7 @@ fn all_dirs(config: &NodeConfig) -> Vec<PathBuf> {
 /// The values that formatting writes to each log directory.
 struct LogDirFormatSpec<'a> {
     config: &'a NodeConfig,
-    cluster_id: Uuid,
+    cluster_id: &'a str,
     feature_levels: &'a BTreeMap<String, i16>,
     voters: Option<&'a Voters>,
     users: &'a [NewUser],
@@ -126,6 +139,10 @@ struct LogDirFormatSpec<'a> {
 
 impl LogDirFormatSpec<'_> {
     fn write(&self, dirs: &[PathBuf], rng: &mut SeededRng) -> Result<(), Failure> {
+        self.write_to(&RealDisk::new(), dirs, rng)
+    }
+
+    fn write_to(&self, disk: &RealDisk, dirs: &[PathBuf], rng: &mut SeededRng) -> Result<(), Failure> {
         let node_id = self.config.node_id;
         let local_voter = self.voters.and_then(|voters| voters.voters.iter().find(|voter| voter.node.0 == node_id));
         for dir in dirs {
@@ -136,12 +153,12 @@ impl LogDirFormatSpec<'_> {
             };
             std::fs::create_dir_all(dir).map_err(super::path_error(dir))?;
             if self.config.roles.controller && is_metadata_dir {
-                write_bootstrap(dir, self.feature_levels, self.voters, self.users)?;
+                write_bootstrap(disk, dir, self.feature_levels, self.voters, self.users)?;
             }
             // Write `meta.properties` last, because its presence marks the directory as formatted.
-            let cluster_id = self.cluster_id.to_string();
+            let cluster_id = self.cluster_id.to_owned();
             let meta = MetaProperties { cluster_id, node_id, directory_id: Some(directory_id) };
-            meta.store(&RealDisk::new(), dir).map_err(Failure::msg)?;
+            meta.store(disk, dir).map_err(Failure::msg)?;
         }
         Ok(())
     }
@@ -170,7 +187,7 @@ fn unformatted_dirs(
     dirs: &[PathBuf],
     args: &FormatArgs,
     config: &NodeConfig,
-    cluster_id: Uuid,
+    cluster_id: &str,
 ) -> Result<Vec<PathBuf>, Failure> {
     let mut empty = Vec::new();
     for dir in dirs {
@@ -180,7 +197,7 @@ fn unformatted_dirs(
             empty.push(dir.clone());
             continue;
         };
-        if meta.cluster_id != cluster_id.to_string() {
+        if meta.cluster_id != cluster_id {
             return Err(Failure::msg(format!(
                 "{} belongs to cluster {}, not {cluster_id}",
                 dir.display(),
@@ -327,6 +344,7 @@ fn feature_levels(args: &FormatArgs, config: &NodeConfig) -> Result<BTreeMap<Str
 /// Writes the bootstrap snapshot of an empty metadata log: feature levels, initial users and the voters of a dynamic
 /// quorum.
 fn write_bootstrap(
+    disk: &RealDisk,
     dir: &Path,
     levels: &BTreeMap<String, i16>,
     voters: Option<&Voters>,
@@ -342,7 +360,7 @@ fn write_bootstrap(
         .chain(others)
         .chain(users.iter().map(NewUser::to_metadata_record))
         .collect();
-    let written = raft_runtime::write_bootstrap(&RealDisk::new(), dir, Timestamp(now_ms()), &records, voters);
+    let written = raft_runtime::write_bootstrap(disk, dir, Timestamp(now_ms()), &records, voters);
     written.map_err(Failure::msg)
 }
 
