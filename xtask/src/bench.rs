@@ -14,6 +14,8 @@ use std::path::Path;
 const DIST_PROFILE: &str = "dist";
 /// The Python program that runs the timed benchmarks and generates their page.
 const SUITE_DIR: &str = "bench/suite";
+/// The benchmark of the test broker's startup.
+const STARTUP_SCRIPT: &str = "bench/suite/startup.py";
 /// The environment variable that names the node binary to measure.
 const BINARY_VARIABLE: &str = "THALWEG_CONFORMANCE_BINARY";
 
@@ -38,8 +40,10 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
             process::run(root, &["cargo", "build", "--profile", DIST_PROFILE])?;
         }
     }
-    let mut command = vec![python.as_str(), "-B", SUITE_DIR];
-    command.extend_from_slice(&args);
+    let command = match args.split_first() {
+        Some((&"startup", options)) => [&[python.as_str(), "-B", STARTUP_SCRIPT], options].concat(),
+        _ => [&[python.as_str(), "-B", SUITE_DIR], &args[..]].concat(),
+    };
     let node = node_binary(root, DIST_PROFILE);
     process::run_with_env(root, &command, &[(BINARY_VARIABLE, node.as_str())])
 }

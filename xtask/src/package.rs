@@ -1,16 +1,25 @@
-//! `cargo xtask package [--try] [ARCHITECTURE..]`: builds the release artifacts in `target/package`: an archive of
-//! static binaries, a Debian package and a container image, with their sizes and checksums. Architectures use Debian's
-//! names, and the default is all of them.
+//! `cargo xtask package [OPTION..] [ARCHITECTURE..]`: builds the release artifacts in `target/package`: an archive of
+//! static binaries, a Debian package, two container images and the test broker packages, with their sizes and
+//! checksums. Architectures use Debian's names, and the default is all of them.
+//!
+//! - `--executables DIR` packages the executables in `DIR`, which are for this machine, instead of compiling them.
+//! - `--images-only` builds only the container images.
+//! - `--out DIR` replaces `target/package`.
+//! - `--try` tests the Debian package afterward.
 //!
 //! Binaries are linked with musl, so that one file runs on every Linux. Zig compiles the few C parts and cross-links.
 //! Archives are reproducible: they use the timestamp of the last commit.
 
 mod debian;
+mod helm_chart;
 mod image;
 mod install_test;
+mod kafka_image;
 mod notices;
+mod test_broker;
 
 use crate::process;
+use image::Image;
 use std::path::{Path, PathBuf};
 
 /// The output directory, relative to the workspace root.
@@ -45,17 +54,71 @@ struct Release {
     time: String,
 }
 
-pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
-    let (tries, requested): (Vec<&String>, Vec<&String>) = args.iter().partition(|arg| *arg == "--try");
-    if let Some(unknown) = requested.iter().find(|name| !ARCHITECTURES.iter().any(|(known, _)| known == *name)) {
-        return Err(format!("unsupported architecture `{unknown}`: use amd64 or arm64"));
+/// The command's arguments.
+#[derive(Default)]
+struct Options<'a> {
+    /// The requested architectures, or none for all.
+    architectures: Vec<&'a str>,
+    executables: Option<PathBuf>,
+    out: Option<PathBuf>,
+    images_only: bool,
+    tests_install: bool,
+}
+
+impl<'a> Options<'a> {
+    fn parse(args: &'a [String]) -> Result<Options<'a>, String> {
+        let mut options = Options::default();
+        let mut args = args.iter().map(String::as_str);
+        while let Some(arg) = args.next() {
+            let mut dir = || {
+                let dir = Path::new(args.next().ok_or_else(|| format!("{arg} needs a directory"))?);
+                std::path::absolute(dir).map_err(path_error(dir))
+            };
+            match arg {
+                "--try" => options.tests_install = true,
+                "--images-only" => options.images_only = true,
+                "--executables" => options.executables = Some(dir()?),
+                "--out" => options.out = Some(dir()?),
+                _ if ARCHITECTURES.iter().any(|(known, _)| *known == arg) => options.architectures.push(arg),
+                _ => {
+                    return Err(format!(
+                        "unknown argument `{arg}`: use amd64, arm64, --executables DIR, --images-only, --out DIR or --try"
+                    ));
+                }
+            }
+        }
+        if options.images_only && options.tests_install {
+            return Err("--try tests the Debian package, which --images-only does not build".to_owned());
+        }
+        if options.executables.is_some() {
+            let host = ARCHITECTURES.iter().find(|(_, target)| target.starts_with(std::env::consts::ARCH));
+            let (host, _) = host.ok_or("this machine's architecture is not supported")?;
+            if options.architectures.iter().any(|name| name != host) {
+                return Err(format!("--executables can package only this machine's architecture, {host}"));
+            }
+            options.architectures = vec![*host];
+        }
+        Ok(options)
     }
-    let is_requested = |name: &str| requested.is_empty() || requested.iter().any(|requested| *requested == name);
-    let out = root.join(OUT_DIR);
+}
+
+/// Creates an empty output directory. An existing one is replaced only if it is empty or holds an earlier run's output.
+fn create_out_dir(out: &Path) -> Result<(), String> {
     if out.exists() {
-        std::fs::remove_dir_all(&out).map_err(path_error(&out))?;
+        let is_output = ARCHITECTURES.iter().any(|(name, _)| out.join(format!("bin-{name}")).is_dir());
+        if !is_output && std::fs::read_dir(out).map_err(path_error(out))?.next().is_some() {
+            return Err(format!("{} contains other files: delete it, or choose another with --out", out.display()));
+        }
+        std::fs::remove_dir_all(out).map_err(path_error(out))?;
     }
-    std::fs::create_dir_all(&out).map_err(path_error(&out))?;
+    std::fs::create_dir_all(out).map_err(path_error(out))
+}
+
+pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
+    let options = Options::parse(args)?;
+    let is_requested = |name: &str| options.architectures.is_empty() || options.architectures.contains(&name);
+    let out = options.out.clone().unwrap_or_else(|| root.join(OUT_DIR));
+    create_out_dir(&out)?;
     let release = Release {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         time: process::run_for_stdout(root, &["git", "log", "-1", "--format=%ct"])?.trim().to_owned(),
@@ -63,23 +126,29 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     let mut all = Vec::new();
     for (architecture, target) in ARCHITECTURES.into_iter().filter(|(name, _)| is_requested(name)) {
         let built = BuiltExecutables { architecture, dir: out.join(format!("bin-{architecture}")) };
-        let compiled = compile(root, target)?;
+        let compiled = options.executables.clone().map_or_else(|| compile(root, target), Ok)?;
         std::fs::create_dir_all(&built.dir).map_err(path_error(&built.dir))?;
         for name in EXECUTABLES {
-            std::fs::copy(compiled.join(name), built.dir.join(name)).map_err(path_error(&built.dir))?;
+            std::fs::copy(compiled.join(name), built.dir.join(name)).map_err(path_error(&compiled.join(name)))?;
         }
         let [license, third_party] = LICENSE_FILES;
         std::fs::copy(root.join(license), built.dir.join(license)).map_err(path_error(&built.dir))?;
         std::fs::write(built.dir.join(third_party), notices::render(root, target)?).map_err(path_error(&built.dir))?;
+        if options.images_only {
+            all.push(built);
+            continue;
+        }
         let archive = out.join(format!("thalweg-{}-linux-{architecture}.tar", release.version));
         create_tar_archive(root, &built.dir, &archive, &release, "0")?;
         process::run(root, &["gzip", "--no-name", &archive.display().to_string()])?;
         debian::build_deb(root, &out, &release, &built)?;
+        test_broker::build_packages(root, &out, &release, &built)?;
         all.push(built);
     }
-    image::build_image(root, &out, &release, &all)?;
+    [Image::Minimal, Image::Kafka].into_iter().try_for_each(|image| image.build(root, &out, &release, &all))?;
+    helm_chart::build_chart(root, &out, &release)?;
     write_checksums(&out)?;
-    if tries.is_empty() { Ok(()) } else { install_test::run(root, &out, &release) }
+    if options.tests_install { install_test::run(root, &out, &release) } else { Ok(()) }
 }
 
 /// Compiles the executables for a package, and returns their directory.
