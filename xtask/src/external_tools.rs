@@ -37,6 +37,8 @@ fn fetch_debian_packages() -> Result<(), TestError> {
     external_tools::kcat_binary()?;
     external_tools::prometheus_dir()?;
     external_tools::ensure_network_tools()?;
+    external_tools::ensure_kerberos_packages()?;
+    external_tools::debian_binary("jq", "--version")?;
     external_tools::debian_binary("strace", "--version")?;
     external_tools::debian_binary("chromium", "--version")?;
     external_tools::debian_binary("valgrind", "--version").map(drop)
@@ -44,11 +46,14 @@ fn fetch_debian_packages() -> Result<(), TestError> {
 
 fn fetch_maven_jars() -> Result<(), TestError> {
     external_tools::java_peer(&external_tools::kafka_jars()?)?;
+    external_tools::engines::jars("connect")?;
+    external_tools::engines::jars("connect-file")?;
     external_tools::java_schemas().map(drop)
 }
 
 fn fetch_python_packages() -> Result<(), TestError> {
     external_tools::object_store_binaries(S3Server::DEFAULT.package())?;
+    external_tools::object_store_binaries("kubernetes-helm")?;
     external_tools::python_with_clients().map(drop)
 }
 

@@ -1,6 +1,7 @@
 //! Developer tasks, each with its own arguments:
 //! - checks: `tidy`, `test [STAGE]`, `libraries`, `fuzz [TARGET..] [--seconds N]`, `sim`, `crash`, `ci`
-//! - long checks: `object-stores`, `soak [--minutes N]`
+//! - long checks: `object-stores`, `engines [NAME..]`, `kubernetes`, `soak [--minutes N]`
+//! - the container images: `containers [--images DIR] [NAME..]`
 //! - comparisons with Apache Kafka: `diff`, `migration`, `bench [CASE..]`
 //! - comparison with PostgreSQL: `sql-diff [--queries N] [--seed S]`
 //! - generated files, packages and downloads: `codegen [--check]`, `book`, `package [--try] [ARCHITECTURE..]`, `peers`
@@ -9,8 +10,10 @@ mod bench;
 mod book;
 mod ci;
 mod codegen;
+mod containers;
 mod external_tools;
 mod fuzz;
+mod kubernetes;
 mod package;
 mod process;
 mod published_crates;
@@ -39,6 +42,9 @@ fn main() -> ExitCode {
         "sql-diff" => sql_diff::run(&workspace_root(), &rest),
         "migration" => test_suite::run_migration_tests(&workspace_root()),
         "object-stores" => test_suite::run_object_store_tests(&workspace_root(), &rest),
+        "engines" => test_suite::run_engine_tests(&workspace_root(), &rest),
+        "kubernetes" => kubernetes::run(&workspace_root()),
+        "containers" => containers::run(&workspace_root(), &rest),
         "peers" => {
             external_tools::run();
             Ok(())
@@ -51,8 +57,8 @@ fn main() -> ExitCode {
         "sim" => simulate(&rest),
         "ci" => ci::run(&workspace_root()),
         other => Err(format!(
-            "`{other}` is not a task: try codegen, book, tidy, test, object-stores, libraries, diff, sql-diff, \
-             migration, crash, soak, peers, sim, bench, fuzz, package or ci"
+            "`{other}` is not a task: try codegen, book, containers, tidy, test, object-stores, libraries, diff, \
+             sql-diff, migration, engines, kubernetes, crash, soak, peers, sim, bench, fuzz, package or ci"
         )),
     };
     match done {

@@ -112,7 +112,7 @@ pub(crate) fn build_sql(steps: &StepRunner<'_>) -> Result<(), String> {
 /// Builds the executables needed by the scenarios that `args` select from a harness.
 fn build_for_scenarios(steps: &StepRunner<'_>, rig: &str, args: &[&str]) -> Result<(), String> {
     build(steps)?;
-    if args.iter().any(|arg| ["--list", "--object-stores", "--soak"].contains(arg)) {
+    if args.iter().any(|arg| ["--list", "--object-stores", "--engines", "--soak"].contains(arg)) {
         return Ok(());
     }
     let binary = binary_path(steps.root, TEST_PROFILE, rig).display().to_string();
@@ -265,6 +265,11 @@ pub(crate) fn run_migration_tests(root: &Path) -> Result<(), String> {
 /// `cargo xtask object-stores [NAME..]`: tests tiered storage against real S3-compatible servers.
 pub(crate) fn run_object_store_tests(root: &Path, names: &[String]) -> Result<(), String> {
     run(root, &[&["conformance".to_owned(), "--object-stores".to_owned()], names].concat())
+}
+
+/// `cargo xtask engines [NAME..]`: runs the guide's examples for Spark, Flink, ClickHouse and Kafka Connect.
+pub(crate) fn run_engine_tests(root: &Path, names: &[String]) -> Result<(), String> {
+    run(root, &[&["conformance".to_owned(), "--engines".to_owned()], names].concat())
 }
 
 /// `cargo xtask crash` and `cargo xtask soak`: runs only the crash harness, passing the arguments through.

@@ -4,6 +4,9 @@
 //! the manifest is kept next to the installed files, to detect when they are out of date. If a tool is unavailable, the
 //! test is skipped with an explanation.
 
+pub mod containers;
+pub mod engines;
+
 use crate::error::{ErrorContext, TestError, fail};
 use crate::process::{last_lines, run};
 use std::path::{Path, PathBuf};
@@ -56,16 +59,34 @@ fn binary_from_package(name: &str, binary: &str, version: &str) -> Result<PathBu
     if succeeds(Command::new(&path).arg(version)) {
         return Ok(path);
     }
+    install_debian_package(name).map(|()| path)
+}
+
+/// Ensures that MIT's KDC, its tools and librdkafka's GSSAPI plugin are installed. The packages' own services do not
+/// run, because the machine has no realm.
+pub fn ensure_kerberos_packages() -> Result<(), TestError> {
+    let is_missing = |name: &&str| {
+        let status = run(Command::new("dpkg-query").args(["--status", name]), FETCH_DEADLINE);
+        !status.is_ok_and(|status| status.stdout_text().contains("ok installed"))
+    };
+    let packages = ["krb5-admin-server", "krb5-kdc", "krb5-user", "libsasl2-modules-gssapi-mit"];
+    packages.into_iter().filter(is_missing).try_for_each(install_debian_package)
+}
+
+fn install_debian_package(name: &str) -> Result<(), TestError> {
     if !rustix::process::geteuid().is_root() {
         return skip(format!("{name} is not installed, and installing it requires root (apt-get install {name})"));
     }
-    let install =
-        || run(Command::new("apt-get").args(["install", "-y", "--no-install-recommends", name]), FETCH_DEADLINE);
+    let install = || {
+        let mut command = Command::new("apt-get");
+        command.args(["install", "-y", "--no-install-recommends", name]).env("DEBIAN_FRONTEND", "noninteractive");
+        run(&mut command, FETCH_DEADLINE)
+    };
     if install().is_err() {
         skip_on_error(run(Command::new("apt-get").arg("update"), FETCH_DEADLINE), name)?;
         skip_on_error(install(), name)?;
     }
-    Ok(path)
+    Ok(())
 }
 
 /// Returns the directory with Debian's `prometheus` and `promtool`. The package is unpacked rather than installed,

@@ -9,6 +9,8 @@ use crate::harness::workspace_root;
 pub struct CodeBlock {
     /// The block's location, as the page name and the line number of its first line of code, such as `start.md:3`.
     pub location: String,
+    /// The text of the last second-level heading before the block. It is empty in the page's introduction.
+    pub section: String,
     /// The text after the opening code fence. It names the language and, for `sh` blocks, the environment in which the
     /// commands run.
     pub info_string: String,
@@ -25,15 +27,16 @@ pub fn code_blocks(page: &str) -> Result<Vec<CodeBlock>, TestError> {
 fn parse(page: &str, text: &str) -> Vec<CodeBlock> {
     let mut blocks = Vec::new();
     let mut open: Option<CodeBlock> = None;
+    let mut section = "";
     for (number, line) in (1..).zip(text.lines()) {
         match (line.strip_prefix("```"), &mut open) {
             (Some(_), Some(_)) => blocks.extend(open.take()),
             (Some(info_string), None) => {
                 let (location, info_string) = (format!("{page}:{}", number + 1), info_string.trim().to_owned());
-                open = Some(CodeBlock { location, info_string, text: String::new() });
+                open = Some(CodeBlock { location, section: section.to_owned(), info_string, text: String::new() });
             }
             (None, Some(block)) => block.text += &format!("{line}\n"),
-            (None, None) => {}
+            (None, None) => section = line.strip_prefix("## ").unwrap_or(section),
         }
     }
     blocks
@@ -98,7 +101,8 @@ mod tests {
 
     #[test]
     fn code_blocks_are_parsed_with_info_string_and_location() {
-        let blocks = parse("a.md", "x\n```sh debian\none\ntwo\n```\ny\n```\nplain\n```\n");
+        let blocks = parse("a.md", "x\n```sh debian\none\ntwo\n```\n## y\n```\nplain\n```\n");
+        assert_eq!(blocks.iter().map(|block| &*block.section).collect::<Vec<_>>(), ["", "y"]);
         let seen: Vec<_> = blocks.iter().map(|block| (&*block.location, &*block.info_string, &*block.text)).collect();
         assert_eq!(seen, [("a.md:3", "sh debian", "one\ntwo\n"), ("a.md:8", "", "plain\n")]);
     }

@@ -4,7 +4,7 @@
 //! contain one of the given names, or all by default. They run sequentially, each with its own node and data directory,
 //! and results are printed in the format of cargo's test runner. Processes that are given the same `--share` directory
 //! divide the scenarios among themselves. `--object-stores [NAME..]` runs the scenarios of `cargo xtask object-stores`
-//! instead.
+//! instead, and `--engines [NAME..]` those of `cargo xtask engines`.
 //!
 //! The harness shares no code with the node. `--diff PAGE [--only clients|requests]` compares Thalweg with Apache Kafka
 //! and writes the differences to `PAGE` (`cargo xtask diff`). For environment variables, see
@@ -31,12 +31,12 @@ fn main() -> ExitCode {
     let done = match &words[..] {
         [flag, page, only @ ..] if flag == "--diff" => diff::ReportSection::selected_sections(only)
             .and_then(|parts| diff::compare_and_update_report(std::path::Path::new(page), &parts)),
-        [flag, words @ ..] if flag == "--object-stores" => {
-            let selected = runner::select_scenarios(scenarios::OBJECT_STORE_SCENARIOS, words);
-            runner::run(&selected, None, runner::SCENARIO_DEADLINE, |scenario, context| scenario(context))
+        [flag, words @ ..] if flag == "--object-stores" => run(scenarios::OBJECT_STORE_SCENARIOS, words, None),
+        [flag, words @ ..] if flag == "--engines" => run(scenarios::ENGINE_SCENARIOS, words, None),
+        [flag, dir, words @ ..] if flag == "--share" => {
+            run(scenarios::ALL_SCENARIOS, words, Some(&ScenarioClaimDir::from_dir(dir)))
         }
-        [flag, dir, words @ ..] if flag == "--share" => run(words, Some(&ScenarioClaimDir::from_dir(dir))),
-        words => run(words, None),
+        words => run(scenarios::ALL_SCENARIOS, words, None),
     };
     match done {
         Ok(true) => ExitCode::SUCCESS,
@@ -48,11 +48,11 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(words: &[String], share: Option<&ScenarioClaimDir>) -> Result<bool, TestError> {
-    runner::run(
-        &runner::select_scenarios(scenarios::ALL_SCENARIOS, words),
-        share,
-        runner::SCENARIO_DEADLINE,
-        |scenario, context| scenario(context),
-    )
+fn run(
+    all: &[(&'static str, scenarios::Scenario)],
+    words: &[String],
+    share: Option<&ScenarioClaimDir>,
+) -> Result<bool, TestError> {
+    let selected = runner::select_scenarios(all, words);
+    runner::run(&selected, share, runner::SCENARIO_DEADLINE, |scenario, context| scenario(context))
 }
