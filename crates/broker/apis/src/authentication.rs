@@ -3,6 +3,7 @@
 //! All configuration errors are detected at startup. The SASL exchanges themselves are implemented in `security`;
 //! per-connection state is in `sasl`.
 
+mod gssapi;
 pub(crate) mod sasl;
 mod tokens;
 
@@ -12,6 +13,7 @@ use auth::{
     certificate_subject, parse_login_module,
 };
 use config::{Listener, NodeConfig, SecurityProtocol};
+use gssapi::GssapiConfig;
 use metadata::MetadataImage;
 use network::{ClientSecurity, ConnectionInfo, TlsServer, TlsSettings, random_hex};
 use node_context::{BROKER_CONFIGS, NodeContext};
@@ -82,8 +84,12 @@ impl ListenerAuthConfig {
 struct SaslMechanismConfig {
     /// The passwords for PLAIN.
     passwords: BTreeMap<String, Secret>,
+    /// Whether PLAIN also accepts the passwords of SCRAM users.
+    accepts_scram_users: bool,
     /// The identity provider for OAUTHBEARER.
     oauth_validator: Option<OauthTokenValidator>,
+    /// The service principal and name rules for GSSAPI.
+    gssapi: Option<GssapiConfig>,
     /// `connections.max.reauth.ms`, if it is greater than 0.
     session_ms: Option<i64>,
 }
@@ -359,10 +365,16 @@ fn load_mechanism_config(
 ) -> Result<SaslMechanismConfig, ConfigError> {
     let value = |name: &str| config.mechanism_value(listener, mechanism.name(), name).filter(|value| !value.is_empty());
     let mut passwords = BTreeMap::new();
-    if mechanism == Mechanism::Plain {
+    // Without TLS, PLAIN would expose passwords that SCRAM never sends.
+    let accepts_scram_users = config.security_protocol_for(listener).has_tls()
+        && config.value("thalweg.sasl.plain.scram.enable").is_some_and(|set| set.eq_ignore_ascii_case("true"));
+    if mechanism == Mechanism::Plain && (!accepts_scram_users || value("sasl.jaas.config").is_some()) {
         let jaas = value("sasl.jaas.config").ok_or_else(|| {
             let listener = listener.to_ascii_lowercase();
-            format!("PLAIN has no users; define them in listener.name.{listener}.plain.sasl.jaas.config")
+            format!(
+                "PLAIN has no users; define them in listener.name.{listener}.plain.sasl.jaas.config, or admit SCRAM \
+                 users on a SASL_SSL listener with thalweg.sasl.plain.scram.enable=true"
+            )
         })?;
         let module = parse_login_module(jaas).map_err(|reason| format!("sasl.jaas.config: {reason}"))?;
         if module.simple_class_name() != "PlainLoginModule" {
@@ -381,10 +393,17 @@ fn load_mechanism_config(
     }
     let oauth_validator = match mechanism {
         Mechanism::OauthBearer => Some(OauthTokenValidator::new(config, listener)?),
-        Mechanism::Plain | Mechanism::Scram(_) => None,
+        Mechanism::Plain | Mechanism::Scram(_) | Mechanism::Gssapi => None,
     };
+    let gssapi = (mechanism == Mechanism::Gssapi).then(|| GssapiConfig::new(config, listener)).transpose()?;
     let session_ms = value("connections.max.reauth.ms").and_then(|millis| millis.parse().ok());
-    Ok(SaslMechanismConfig { passwords, oauth_validator, session_ms: session_ms.filter(|millis| *millis > 0) })
+    Ok(SaslMechanismConfig {
+        passwords,
+        accepts_scram_users,
+        oauth_validator,
+        gssapi,
+        session_ms: session_ms.filter(|millis| *millis > 0),
+    })
 }
 
 /// Returns the security settings for this node's connections to the inter-broker listener.
@@ -411,9 +430,37 @@ fn outbound_security(
         found.map(str::to_owned)
     };
     ClientSecurity::read(&value).map_err(|reason| {
+        let has_login = value("sasl.jaas.config").is_some_and(|jaas| !jaas.trim().is_empty());
+        if protocol.has_sasl() && !has_login && !used.eq_ignore_ascii_case(Mechanism::OauthBearer.name()) {
+            return missing_login_error(config, &listener, mechanism);
+        }
         let reason = reason.replace("sasl.mechanism:", &format!("{mechanism}:"));
         format!("invalid settings for connecting to other nodes on listener {listener}: {reason}").into()
     })
+}
+
+/// Returns an error that lists everything that a node needs to log in to a SASL listener, so that one edit is enough.
+/// `mechanism_config` is the config that selects the node's mechanism.
+fn missing_login_error(config: &NodeConfig, listener: &str, mechanism_config: &str) -> ConfigError {
+    let value = |name| config.listener_value(listener, name).unwrap_or_default();
+    let enabled: Vec<&str> = config::list_items(value("sasl.enabled.mechanisms")).collect();
+    let chosen = enabled.iter().find(|name| name.eq_ignore_ascii_case(value(mechanism_config)));
+    let mechanism = chosen.or(enabled.first()).copied().unwrap_or("SCRAM-SHA-512");
+    let jaas_config = format!("listener.name.{listener}.{mechanism}.sasl.jaas.config").to_ascii_lowercase();
+    let details = match Mechanism::parse(mechanism) {
+        Ok(Mechanism::Scram(_)) => {
+            "=org.apache.kafka.common.security.scram.ScramLoginModule required username=\"NAME\" \
+             password=\"PASSWORD\"; and create that user with `thalweg storage format --add-scram` or `thalweg user \
+             create`"
+        }
+        _ => " to the node's credentials",
+    };
+    let message = format!(
+        "the node and its services have no credentials to log in to SASL listener {listener}. Set \
+         {mechanism_config}={mechanism}, set {jaas_config}{details}. With ACLs, add the user to super.users. \
+         Alternatively, `thalweg security init` writes a complete configuration"
+    );
+    message.into()
 }
 
 /// A snapshot of the users who can authenticate with one SASL mechanism.
@@ -436,6 +483,17 @@ impl KnownUsers<'_> {
     fn mechanism_config(&self) -> &SaslMechanismConfig {
         &self.auth_config.mechanisms[&self.mechanism]
     }
+
+    /// Returns whether `password` matches one of the user's SCRAM credentials. Missing credentials are replaced by
+    /// fake ones, so that an unknown user takes as long as a user with the default iteration count.
+    fn is_scram_password(&self, user: &str, password: &Secret) -> bool {
+        let matches = [ScramHash::Sha256, ScramHash::Sha512].map(|hash| {
+            let fake = || ScramCredential::for_unknown_user(hash, user, self.authentication.fake_salt_secret());
+            let credential = scram_credential(&self.image, hash, user).unwrap_or_else(fake);
+            credential.matches_password(hash, password.expose_secret())
+        });
+        matches.contains(&true)
+    }
 }
 
 /// Returns the SCRAM credential that the cluster stores for a user.
@@ -456,7 +514,8 @@ impl CredentialStore for KnownUsers<'_> {
         // exist (attack S26 in `docs/internals/attacks.md`).
         let dummy_secret = Secret::new(&*self.authentication.fake_salt_secret);
         let is_same = known.unwrap_or(&dummy_secret) == password;
-        is_same && known.is_some()
+        let is_scram_user = self.mechanism_config().accepts_scram_users && self.is_scram_password(user, password);
+        is_same && known.is_some() || is_scram_user
     }
 
     fn scram_credential(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {

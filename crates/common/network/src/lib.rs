@@ -10,7 +10,7 @@
 //! - A malformed frame closes only its own connection.
 //! - The server side handles frames and their sizes but never parses their content. Only [`Channel`] reads headers.
 //! - A request times out only if its connection makes no progress, however long the transfer takes.
-//! - Everything except name lookups runs on current-thread runtimes inside a `LocalSet`.
+//! - Everything except name lookups and Kerberos calls runs on current-thread runtimes inside a `LocalSet`.
 
 mod buffer_pool;
 mod config_providers;

@@ -8,6 +8,7 @@ mod delegation;
 mod distinguished_name;
 mod encrypted_key;
 mod error;
+mod gssapi;
 mod jaas;
 mod key_store;
 mod mapping_rules;
@@ -21,6 +22,9 @@ mod secret;
 pub use delegation::TokenKey;
 pub use distinguished_name::{certificate_expiry_ms, certificate_subject};
 pub use error::AuthError;
+pub use gssapi::{
+    AcceptedTicket, KerberosLogin, KerberosNameRules, SecurityContext, TicketCache, select_security_layer,
+};
 pub use jaas::{LoginModule, parse_login_module};
 pub use key_store::{KeyEntry, KeyStore, StoreKind};
 pub use mapping_rules::MappingRules;

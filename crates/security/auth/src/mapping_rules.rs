@@ -17,10 +17,20 @@ enum Rule {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum CaseConversion {
+pub(crate) enum CaseConversion {
     Preserve,
     Lower,
     Upper,
+}
+
+impl CaseConversion {
+    pub(crate) fn apply(self, name: String) -> String {
+        match self {
+            CaseConversion::Preserve => name,
+            CaseConversion::Lower => name.to_lowercase(),
+            CaseConversion::Upper => name.to_uppercase(),
+        }
+    }
 }
 
 impl MappingRules {
@@ -53,12 +63,7 @@ impl MappingRules {
         self.0.iter().find_map(|rule| match rule {
             Rule::Unchanged => Some(name.to_owned()),
             Rule::Replace { pattern, replacement, case } => {
-                let mapped = expand_replacement(replacement, &pattern.captures(name)?);
-                Some(match case {
-                    CaseConversion::Preserve => mapped,
-                    CaseConversion::Lower => mapped.to_lowercase(),
-                    CaseConversion::Upper => mapped.to_uppercase(),
-                })
+                Some(case.apply(expand_replacement(replacement, &pattern.captures(name)?)))
             }
         })
     }
@@ -104,7 +109,7 @@ fn split_at_slash(text: &str) -> Option<(&str, &str)> {
 
 /// Substitutes capture group references such as `$1`. As in Java, `$12` refers to group 12 if the pattern has that many
 /// groups, and otherwise to group 1 followed by the digit `2`.
-fn expand_replacement(replacement: &str, groups: &regex::Captures<'_>) -> String {
+pub(crate) fn expand_replacement(replacement: &str, groups: &regex::Captures<'_>) -> String {
     let mut out = String::new();
     let mut chars = replacement.chars().peekable();
     while let Some(c) = chars.next() {

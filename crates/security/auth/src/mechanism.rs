@@ -13,15 +13,18 @@ pub enum Mechanism {
     Scram(ScramHash),
     /// A token signed by an identity provider (RFC 7628).
     OauthBearer,
+    /// A Kerberos ticket (RFC 4752).
+    Gssapi,
 }
 
 impl Mechanism {
     /// All mechanisms, in the order in which they are advertised to clients.
-    pub const ALL: [Mechanism; 4] = [
+    pub const ALL: [Mechanism; 5] = [
         Mechanism::Plain,
         Mechanism::Scram(ScramHash::Sha256),
         Mechanism::Scram(ScramHash::Sha512),
         Mechanism::OauthBearer,
+        Mechanism::Gssapi,
     ];
 
     /// Returns the name used in configs and in SaslHandshake.
@@ -32,20 +35,20 @@ impl Mechanism {
             Mechanism::Scram(ScramHash::Sha256) => "SCRAM-SHA-256",
             Mechanism::Scram(ScramHash::Sha512) => "SCRAM-SHA-512",
             Mechanism::OauthBearer => "OAUTHBEARER",
+            Mechanism::Gssapi => "GSSAPI",
         }
     }
 
     /// Parses a mechanism name.
     ///
     /// # Errors
-    /// Returns an error that lists the supported mechanisms, with a specific message for Kerberos.
+    /// Returns an error that lists the supported mechanisms.
     pub fn parse(name: &str) -> Result<Mechanism, ConfigError> {
         let known = Mechanism::ALL.into_iter().find(|mechanism| mechanism.name() == name);
-        Ok(known.ok_or_else(|| match name {
-            "GSSAPI" => {
-                "GSSAPI (Kerberos) is not supported: set the mechanism to SCRAM-SHA-512, OAUTHBEARER or PLAIN".into()
-            }
-            _ => format!("unknown SASL mechanism {name}: expected PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER"),
+        Ok(known.ok_or_else(|| {
+            format!(
+                "unknown SASL mechanism {name}: expected PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or GSSAPI"
+            )
         })?)
     }
 }

@@ -3,6 +3,7 @@
 //! Failures use Kafka's messages and never reveal whether the username or the password was wrong.
 
 use crate::error::AuthError;
+use crate::gssapi::{self, AcceptedTicket, KerberosNameRules, SecurityContext};
 use crate::mechanism::Mechanism;
 use crate::oauth_bearer::{self, BearerToken};
 use crate::plain;
@@ -59,7 +60,9 @@ impl AuthenticationFailure {
         Self { message: message.into(), detail: None }
     }
 
-    fn invalid_credentials(mechanism: Mechanism, detail: Option<String>) -> Self {
+    /// Returns the failure for rejected credentials. Only the server's log gets the `detail`.
+    #[must_use]
+    pub fn invalid_credentials(mechanism: Mechanism, detail: Option<String>) -> Self {
         let message = format!(
             "Authentication failed during authentication due to invalid credentials with SASL mechanism {mechanism}"
         );
@@ -91,6 +94,10 @@ enum SaslServerState {
     ChallengeSent(Box<ScramChallenge>, AuthenticatedClient),
     /// The client's token was rejected, and the client has yet to acknowledge the error (RFC 7628).
     BearerRejected(String),
+    /// The server has proved its Kerberos identity, and the client has yet to acknowledge that with an empty message.
+    KerberosReplySent(Box<dyn SecurityContext>, String),
+    /// The user with the given name has a valid Kerberos ticket, and has yet to select a security layer.
+    SecurityLayerOffered(Box<dyn SecurityContext>, String),
 }
 
 impl SaslServer {
@@ -109,6 +116,37 @@ impl SaslServer {
             preset_username: Some(user.to_owned()),
             state: SaslServerState::Initial,
         }
+    }
+
+    /// Continues a GSSAPI exchange after a Kerberos library has validated the ticket in the client's first message.
+    /// Returns the exchange and the response to that message.
+    ///
+    /// # Errors
+    /// Fails if `rules` yield no username for the ticket's principal.
+    pub fn for_kerberos_ticket(
+        ticket: AcceptedTicket,
+        rules: &KerberosNameRules,
+    ) -> Result<(Self, Vec<u8>), AuthenticationFailure> {
+        let AcceptedTicket { context, client_principal, reply_token } = ticket;
+        // The client has proved its identity, so it may learn why it has no username.
+        let user = rules.apply(&client_principal).map_err(|reason| AuthenticationFailure {
+            message: format!("Authentication failed: {reason}"),
+            detail: Some(reason.into()),
+        })?;
+        let mut server = Self::new(Mechanism::Gssapi);
+        if reply_token.is_empty() {
+            let offer = server.offer_security_layer(context, user)?;
+            return Ok((server, offer));
+        }
+        server.state = SaslServerState::KerberosReplySent(context, user);
+        Ok((server, reply_token))
+    }
+
+    /// Returns whether the next message contains a Kerberos ticket. Validating it needs I/O, so the caller must do that
+    /// and call [`SaslServer::for_kerberos_ticket`] instead of [`SaslServer::step`].
+    #[must_use]
+    pub fn expects_kerberos_ticket(&self) -> bool {
+        self.mechanism == Mechanism::Gssapi && matches!(self.state, SaslServerState::Initial)
     }
 
     /// Returns the mechanism that the client chose.
@@ -146,7 +184,28 @@ impl SaslServer {
             (SaslServerState::Initial, Mechanism::Plain) => authenticate_plain(message, accounts),
             (SaslServerState::Initial, Mechanism::Scram(hash)) => self.scram_challenge(hash, message, accounts),
             (SaslServerState::Initial, Mechanism::OauthBearer) => self.authenticate_bearer(message, accounts),
+            (SaslServerState::Initial, Mechanism::Gssapi) => Err(gssapi_failure("no Kerberos ticket was validated")),
+            (SaslServerState::KerberosReplySent(context, user), _) => match message {
+                [] => self.offer_security_layer(context, user).map(SaslStepResult::Continue),
+                _ => Err(gssapi_failure("expected an empty message after mutual authentication")),
+            },
+            (SaslServerState::SecurityLayerOffered(mut context, user), _) => {
+                gssapi::check_selected_layer(&mut *context, message).map_err(gssapi_failure)?;
+                // As in Kafka, the session outlives the ticket unless `connections.max.reauth.ms` ends it.
+                let client = AuthenticatedClient { user, credential_expiry_ms: None, via_delegation_token: false };
+                Ok(SaslStepResult::Done(Vec::new(), client))
+            }
         }
+    }
+
+    fn offer_security_layer(
+        &mut self,
+        mut context: Box<dyn SecurityContext>,
+        user: String,
+    ) -> Result<Vec<u8>, AuthenticationFailure> {
+        let offer = gssapi::offer_security_layer(&mut *context).map_err(gssapi_failure)?;
+        self.state = SaslServerState::SecurityLayerOffered(context, user);
+        Ok(offer)
     }
 
     fn scram_challenge(
@@ -228,6 +287,10 @@ impl AuthenticationFailure {
     }
 }
 
+fn gssapi_failure(detail: impl Into<String>) -> AuthenticationFailure {
+    AuthenticationFailure::invalid_credentials(Mechanism::Gssapi, Some(detail.into()))
+}
+
 fn authenticate_plain(message: &[u8], accounts: &dyn CredentialStore) -> Result<SaslStepResult, AuthenticationFailure> {
     let plain::ClientMessage { authorization_id, user, password } =
         plain::parse_client_message(message).map_err(AuthenticationFailure::with_message)?;
@@ -296,6 +359,7 @@ impl SaslClient {
             (Mechanism::Plain | Mechanism::Scram(_), Credentials::Bearer(_)) => {
                 return Err(format!("{mechanism} requires a username and password, but a token was given").into());
             }
+            (Mechanism::Gssapi, _) => return Err("GSSAPI requires a Kerberos ticket, not a password or token".into()),
         };
         Ok(SaslClient(state))
     }

@@ -15,8 +15,21 @@ use protocol::messages::sasl_authenticate_response::SaslAuthenticateResponse;
 use protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
 use protocol::messages::sasl_handshake_response::SaslHandshakeResponse;
 use std::borrow::Cow;
+use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 use types::ErrorCode;
+
+/// The response to a SASL token and the session lifetime in ms, which is 0 if unlimited.
+type TokenResult = Result<(Vec<u8>, i64), AuthenticationFailure>;
+
+/// How a client sends its SASL tokens.
+#[derive(Clone, Copy)]
+enum Framing {
+    SaslAuthenticate,
+    /// Only a length prefix, as after SaslHandshake v0.
+    Raw,
+}
 
 /// Handles SaslHandshake, in which the client chooses a mechanism.
 pub(crate) fn handle_handshake(
@@ -39,7 +52,7 @@ pub(crate) fn handle_handshake(
             format!("the client requested SASL mechanism {}, which is not enabled on this listener", request.mechanism);
         return close_reply(error_response, reason);
     };
-    login.exchange = Some(SaslServer::new(*mechanism));
+    login.exchange.replace(Some(SaslServer::new(*mechanism)));
     login.uses_raw_tokens = caller.version() == 0;
     caller.reply_now(&response(ErrorCode::None))
 }
@@ -51,7 +64,7 @@ pub(crate) fn handle_authenticate(
     cx: &mut ConnectionContext<Session>,
     request: &SaslAuthenticateRequest<'_>,
 ) -> Reply {
-    if cx.session.sasl().is_none_or(|login| login.exchange.is_none()) {
+    if cx.session.sasl().is_none_or(|login| login.exchange.borrow().is_none()) {
         let detail = "SaslAuthenticate request received after successful authentication";
         return caller.reply_now(&SaslAuthenticateResponse {
             error_code: ErrorCode::IllegalSaslState.code(),
@@ -59,46 +72,94 @@ pub(crate) fn handle_authenticate(
             ..SaslAuthenticateResponse::default()
         });
     }
-    match process_token(broker, cx, &request.auth_bytes) {
-        Ok((message, session_lifetime_ms)) => caller.reply_now(&SaslAuthenticateResponse {
-            auth_bytes: Cow::Owned(message),
-            session_lifetime_ms,
-            ..SaslAuthenticateResponse::default()
-        }),
-        Err(AuthenticationFailure { message, detail }) => {
-            let reason = format!("authentication failed: {}", detail.as_ref().unwrap_or(&message));
-            let error_response = caller.encode_delayed(&SaslAuthenticateResponse {
-                error_code: ErrorCode::SaslAuthenticationFailed.code(),
-                error_message: Some(Cow::Owned(message)),
-                ..SaslAuthenticateResponse::default()
-            });
-            close_after_delay(broker, caller, error_response, reason)
-        }
-    }
+    handle_token(broker, caller, cx, &request.auth_bytes, Framing::SaslAuthenticate)
 }
 
 /// Handles a raw SASL token without Kafka request framing. The response is raw too.
 pub(crate) fn handle_raw_token(broker: &Arc<Broker>, cx: &mut ConnectionContext<Session>, message: &[u8]) -> Reply {
-    match process_token(broker, cx, message) {
-        Ok((challenge, _)) => {
-            // The conversion cannot fail, because a SASL challenge is no longer than one or two hashes.
+    let to = ReplyTo { key: ApiKey::SaslAuthenticate, version: 0, correlation_id: 0 };
+    let caller = cx.session.caller_for_request(None, to);
+    handle_token(broker, &caller, cx, message, Framing::Raw)
+}
+
+fn handle_token(
+    broker: &Broker,
+    caller: &Caller,
+    cx: &mut ConnectionContext<Session>,
+    message: &[u8],
+    framing: Framing,
+) -> Reply {
+    handle_kerberos_ticket(broker, caller, cx, message, framing).unwrap_or_else(|| {
+        token_reply(broker.authentication.failure_delay, caller, framing, process_token(broker, cx, message))
+    })
+}
+
+/// Validates the first token of a GSSAPI exchange on another thread, because that reads the keytab and writes to the
+/// replay cache. The client is not authenticated until a later token. Returns `None` for any other token.
+fn handle_kerberos_ticket(
+    broker: &Broker,
+    caller: &Caller,
+    cx: &mut ConnectionContext<Session>,
+    token: &[u8],
+    framing: Framing,
+) -> Option<Reply> {
+    let exchange = &cx.session.sasl()?.exchange;
+    if !exchange.borrow().as_ref()?.expects_kerberos_ticket() {
+        return None;
+    }
+    let listeners = broker.authentication.listeners.load();
+    let gssapi = listeners.get(&*cx.peer.listener)?.mechanisms.get(&Mechanism::Gssapi)?.gssapi.as_ref()?;
+    let (ticket, name_rules) = (gssapi.acceptor.accept(token), Arc::clone(&gssapi.name_rules));
+    let (exchange, caller, delay) = (Rc::clone(exchange), caller.clone(), broker.authentication.failure_delay);
+    exchange.replace(None);
+    Some(Reply::Blocking(Box::pin(async move {
+        let continued = match ticket.await {
+            Ok(ticket) => SaslServer::for_kerberos_ticket(ticket, &name_rules),
+            // Clients give up after an error response, but reconnect after a disconnect.
+            Err(error) if error.is_retriable => {
+                return close_after_delay(delay, &caller, None, format!("authentication failed: {error}"));
+            }
+            Err(error) => Err(AuthenticationFailure::invalid_credentials(Mechanism::Gssapi, Some(error.message))),
+        };
+        let result = continued.map(|(server, challenge)| {
+            exchange.replace(Some(server));
+            (challenge, 0)
+        });
+        token_reply(delay, &caller, framing, result)
+    })))
+}
+
+fn token_reply(failure_delay: Duration, caller: &Caller, framing: Framing, result: TokenResult) -> Reply {
+    match (result, framing) {
+        (Ok((message, session_lifetime_ms)), Framing::SaslAuthenticate) => {
+            caller.reply_now(&SaslAuthenticateResponse {
+                auth_bytes: Cow::Owned(message),
+                session_lifetime_ms,
+                ..SaslAuthenticateResponse::default()
+            })
+        }
+        (Ok((challenge, _)), Framing::Raw) => {
+            // The conversion cannot fail, because a SASL challenge has at most a few hundred bytes.
             let size = u32::try_from(challenge.len()).unwrap_or(0).to_be_bytes();
             Reply::Ready(OutgoingResponse::from_bytes([&size[..], &challenge].concat()))
         }
-        Err(AuthenticationFailure { message, detail }) => {
-            let to = ReplyTo { key: ApiKey::SaslAuthenticate, version: 0, correlation_id: 0 };
-            let caller = cx.session.caller_for_request(None, to);
-            close_after_delay(broker, &caller, None, format!("authentication failed: {}", detail.unwrap_or(message)))
+        (Err(AuthenticationFailure { message, detail }), framing) => {
+            let reason = format!("authentication failed: {}", detail.as_ref().unwrap_or(&message));
+            let error_response = match framing {
+                Framing::Raw => None,
+                Framing::SaslAuthenticate => caller.encode_delayed(&SaslAuthenticateResponse {
+                    error_code: ErrorCode::SaslAuthenticationFailed.code(),
+                    error_message: Some(Cow::Owned(message)),
+                    ..SaslAuthenticateResponse::default()
+                }),
+            };
+            close_after_delay(failure_delay, caller, error_response, reason)
         }
     }
 }
 
-/// Processes one SASL token. Returns the response and the session lifetime in ms, which is 0 if unlimited.
-fn process_token(
-    broker: &Broker,
-    cx: &mut ConnectionContext<Session>,
-    message: &[u8],
-) -> Result<(Vec<u8>, i64), AuthenticationFailure> {
+/// Processes one SASL token that needs no I/O.
+fn process_token(broker: &Broker, cx: &mut ConnectionContext<Session>, message: &[u8]) -> TokenResult {
     let listener = Arc::clone(&cx.peer.listener);
     let failed = |reason: &str| AuthenticationFailure { message: reason.to_owned(), detail: None };
     let exchange = cx.session.sasl().and_then(|login| login.exchange.take());
@@ -109,7 +170,7 @@ fn process_token(
     let authenticated = match exchange.step(message, &accounts)? {
         SaslStepResult::Continue(challenge) => {
             if let Some(login) = cx.session.sasl() {
-                login.exchange = Some(exchange);
+                login.exchange.replace(Some(exchange));
             }
             return Ok((challenge, 0));
         }
@@ -150,12 +211,12 @@ fn complete_authentication(
 /// Waits for a delay that slows down password guessing (KIP-306), then sends `error_response` and closes the
 /// connection. No further requests are read during the delay.
 fn close_after_delay(
-    broker: &Broker,
+    delay: Duration,
     caller: &Caller,
     error_response: Option<OutgoingResponse>,
     reason: String,
 ) -> Reply {
-    let (caller, delay) = (caller.clone(), broker.authentication.failure_delay);
+    let caller = caller.clone();
     Reply::Blocking(Box::pin(async move {
         let _time_is_over = caller.timers().timeout(delay, std::future::pending::<()>()).await;
         close_reply(error_response, reason)

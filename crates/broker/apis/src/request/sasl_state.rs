@@ -3,13 +3,15 @@
 use auth::SaslServer;
 use network::ProtocolError;
 use protocol::ApiKey;
+use std::cell::RefCell;
+use std::rc::Rc;
 use types::MonotonicTime;
 
 /// The SASL authentication state of a connection whose listener requires it.
 #[derive(Debug, Default)]
 pub(crate) struct SaslSessionState {
-    /// The SASL exchange in progress.
-    pub(crate) exchange: Option<SaslServer>,
+    /// The SASL exchange in progress. It is shared with the future that waits for a Kerberos ticket to be validated.
+    pub(crate) exchange: Rc<RefCell<Option<SaslServer>>>,
     /// Whether SASL tokens are sent raw, without Kafka request framing, as after SaslHandshake v0.
     pub(crate) uses_raw_tokens: bool,
     /// The authenticated user.
@@ -42,6 +44,6 @@ impl SaslSessionState {
 
     /// Returns whether the next frame is a raw SASL token rather than a request.
     pub(crate) fn expects_raw_token(&self) -> bool {
-        self.uses_raw_tokens && self.exchange.is_some()
+        self.uses_raw_tokens && self.exchange.borrow().is_some()
     }
 }

@@ -270,7 +270,7 @@ impl Channel {
             .fetch_api_versions()
             .await?;
         if let Some(security) = security
-            && let Some(lifetime) = security.authenticate(&channel).await?
+            && let Some(lifetime) = security.authenticate(&channel, host).await?
         {
             channel.limit_session_end(tokio::time::Instant::now() + lifetime);
         }

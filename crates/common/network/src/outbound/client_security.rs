@@ -5,9 +5,10 @@ use crate::outbound::channel::{Channel, ChannelError};
 use crate::transport::Transport;
 use crate::transport::tls::{TlsClient, TlsSettings};
 use arc_swap::ArcSwap;
-use auth::{Credentials, Mechanism, SaslClient, Secret, parse_login_module};
+use auth::{Credentials, KerberosLogin, Mechanism, SaslClient, Secret, parse_login_module};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use kerberos::{Initiator, KerberosError};
 use parking_lot::Mutex;
 use protocol::messages::sasl_authenticate_request::SaslAuthenticateRequest;
 use protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
@@ -52,6 +53,8 @@ enum CredentialSource {
     TokenFile(PathBuf),
     /// An identity provider's token endpoint, using the client credentials grant (RFC 6749, 4.4).
     Endpoint(Box<TokenEndpoint>),
+    /// A Kerberos keytab or ticket cache.
+    Kerberos(Arc<Initiator>),
 }
 
 #[derive(Debug)]
@@ -150,7 +153,8 @@ impl ClientSecurity {
         self.0.load().tls.is_some()
     }
 
-    /// Returns the SASL credentials, for logging in to one of the cluster's HTTP services. Returns `None` without SASL.
+    /// Returns the SASL credentials, for logging in to one of the cluster's HTTP services. Returns `None` without SASL,
+    /// and with Kerberos, which those services do not accept.
     ///
     /// # Errors
     ///
@@ -158,7 +162,7 @@ impl ClientSecurity {
     pub async fn credentials(&self) -> Result<Option<Credentials>, String> {
         let settings = self.0.load_full();
         let Some(login) = &settings.login else { return Ok(None) };
-        login.current_credentials().await.map(Some)
+        login.current_credentials().await
     }
 
     /// Runs the TLS handshake with `host`, if TLS is configured.
@@ -169,11 +173,11 @@ impl ClientSecurity {
         }
     }
 
-    /// Authenticates with SASL, if configured, and returns how long the session may be used.
-    pub(crate) async fn authenticate(&self, channel: &Channel) -> Result<Option<Duration>, ChannelError> {
+    /// Authenticates to the broker on `host` with SASL, if configured, and returns how long the session may be used.
+    pub(crate) async fn authenticate(&self, channel: &Channel, host: &str) -> Result<Option<Duration>, ChannelError> {
         match &self.0.load_full().login {
             None => Ok(None),
-            Some(login) => login.authenticate(channel).await,
+            Some(login) => login.authenticate(channel, host).await,
         }
     }
 }
@@ -223,6 +227,9 @@ impl SaslLogin {
         if mechanism == Mechanism::OauthBearer {
             return Ok(SaslLogin { mechanism, credentials: token_source(get_config, jaas.as_deref())? });
         }
+        if mechanism == Mechanism::Gssapi {
+            return Ok(SaslLogin { mechanism, credentials: kerberos_source(get_config, jaas.as_deref())? });
+        }
         let jaas = jaas.ok_or("sasl.jaas.config is missing: it must specify the user name and password")?;
         let module = parse_login_module(&jaas).map_err(|reason| format!("sasl.jaas.config: {reason}"))?;
         let option = |name: &str| {
@@ -239,44 +246,64 @@ impl SaslLogin {
         })
     }
 
-    async fn current_credentials(&self) -> Result<Credentials, String> {
+    /// Returns the password or token, or `None` for Kerberos, whose tickets are specific to a broker.
+    async fn current_credentials(&self) -> Result<Option<Credentials>, String> {
         match &self.credentials {
-            CredentialSource::Static(credentials) => Ok(credentials.clone()),
+            CredentialSource::Static(credentials) => Ok(Some(credentials.clone())),
             CredentialSource::TokenFile(path) => {
                 let token = std::fs::read_to_string(path);
                 let token = token.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-                Ok(Credentials::Bearer(Secret::new(token.trim())))
+                Ok(Some(Credentials::Bearer(Secret::new(token.trim()))))
             }
-            CredentialSource::Endpoint(endpoint) => endpoint.token().await.map(Credentials::Bearer),
+            CredentialSource::Endpoint(endpoint) => Ok(Some(Credentials::Bearer(endpoint.token().await?))),
+            CredentialSource::Kerberos(_) => Ok(None),
         }
     }
 
-    async fn authenticate(&self, channel: &Channel) -> Result<Option<Duration>, ChannelError> {
-        let auth_failed = |reason: String| ChannelError::AuthenticationFailed {
-            address: channel.address(),
-            reason: Arc::from(reason),
-        };
-        let credentials = self.current_credentials().await.map_err(auth_failed)?;
-        let mut login =
-            SaslClient::new(self.mechanism, &credentials, &random_hex()).map_err(|error| auth_failed(error.into()))?;
+    async fn authenticate(&self, channel: &Channel, host: &str) -> Result<Option<Duration>, ChannelError> {
+        if let CredentialSource::Kerberos(initiator) = &self.credentials {
+            return self.authenticate_with_kerberos(channel, initiator, host).await;
+        }
+        let failed = |reason: &str| authentication_failed(channel, reason);
+        let credentials = self.current_credentials().await.map_err(|reason| failed(&reason))?;
+        let credentials = credentials.expect("every login except Kerberos has a password or token");
+        let mut login = SaslClient::new(self.mechanism, &credentials, &random_hex()).map_err(|error| failed(&error))?;
         self.send_sasl_handshake(channel).await?;
-        let version = channel.negotiate_version::<SaslAuthenticateRequest<'_>>(0..=i16::MAX)?;
         let mut message = login.first_message();
         loop {
-            let request =
-                SaslAuthenticateRequest { auth_bytes: Cow::Borrowed(&message), ..SaslAuthenticateRequest::default() };
-            let frame = channel.send(&request, version).await?;
-            let response = frame.decode()?;
-            if response.error_code != ErrorCode::None.code() {
-                let error_text = response.error_message.map(Cow::into_owned);
-                return Err(auth_failed(error_text.unwrap_or_else(|| error_name(response.error_code).to_owned())));
-            }
-            match login.respond(&response.auth_bytes).map_err(|error| auth_failed(error.into()))? {
+            let (challenge, lifetime) = exchange_message(channel, &message).await?;
+            match login.respond(&challenge).map_err(|error| failed(&error))? {
                 Some(next) => message = next,
-                None => {
-                    let lifetime = u64::try_from(response.session_lifetime_ms).ok().filter(|millis| *millis > 0);
-                    return Ok(lifetime.map(|millis| Duration::from_millis(millis).mul_f64(SESSION_SHARE)));
-                }
+                None => return Ok(lifetime),
+            }
+        }
+    }
+
+    async fn authenticate_with_kerberos(
+        &self,
+        channel: &Channel,
+        initiator: &Arc<Initiator>,
+        host: &str,
+    ) -> Result<Option<Duration>, ChannelError> {
+        let failed = |error: KerberosError| match error.is_retriable {
+            true => ChannelError::Connect {
+                address: channel.address().to_string(),
+                reason: error.message,
+                is_connection_refused: false,
+            },
+            false => authentication_failed(channel, &error.message),
+        };
+        self.send_sasl_handshake(channel).await?;
+        let (mut exchange, mut message) = initiator.start(host).await.map_err(failed)?;
+        loop {
+            let response = exchange_message(channel, &message).await;
+            if let Err(ChannelError::AuthenticationFailed { .. }) = response {
+                initiator.renew_early();
+            }
+            let (challenge, lifetime) = response?;
+            match exchange.respond(&challenge).await.map_err(failed)? {
+                Some(next) => (exchange, message) = next,
+                None => return Ok(lifetime),
             }
         }
     }
@@ -299,8 +326,40 @@ impl SaslLogin {
                 response.mechanisms.join(", ")
             ),
         };
-        Err(ChannelError::AuthenticationFailed { address: channel.address(), reason: Arc::from(reason) })
+        Err(authentication_failed(channel, &reason))
     }
+}
+
+/// Sends a SASL message. Returns the broker's message, and how long the session may be used if the exchange ends here.
+async fn exchange_message(channel: &Channel, message: &[u8]) -> Result<(Vec<u8>, Option<Duration>), ChannelError> {
+    let version = channel.negotiate_version::<SaslAuthenticateRequest<'_>>(0..=i16::MAX)?;
+    let request = SaslAuthenticateRequest { auth_bytes: Cow::Borrowed(message), ..SaslAuthenticateRequest::default() };
+    let frame = channel.send(&request, version).await?;
+    let response = frame.decode()?;
+    if response.error_code != ErrorCode::None.code() {
+        let reason = response.error_message.as_deref().unwrap_or_else(|| error_name(response.error_code));
+        return Err(authentication_failed(channel, reason));
+    }
+    let lifetime = u64::try_from(response.session_lifetime_ms).ok().filter(|millis| *millis > 0);
+    Ok((response.auth_bytes.to_vec(), lifetime.map(|millis| Duration::from_millis(millis).mul_f64(SESSION_SHARE))))
+}
+
+fn authentication_failed(channel: &Channel, reason: &str) -> ChannelError {
+    ChannelError::AuthenticationFailed { address: channel.address(), reason: Arc::from(reason) }
+}
+
+/// Reads the Kerberos login from a client's configs.
+fn kerberos_source(
+    get_config: &dyn Fn(&str) -> Option<String>,
+    jaas: Option<&str>,
+) -> Result<CredentialSource, ConfigError> {
+    let service_name = get_config("sasl.kerberos.service.name");
+    let login = jaas.map_or(Ok(None), |jaas| KerberosLogin::parse(jaas, service_name.as_deref().map(str::trim)))?;
+    let login = login.ok_or(
+        "sasl.mechanism: GSSAPI (Kerberos), which is the default, needs a Krb5LoginModule in sasl.jaas.config. Without \
+         Kerberos, set the mechanism to SCRAM-SHA-512, OAUTHBEARER or PLAIN",
+    )?;
+    Ok(CredentialSource::Kerberos(Arc::new(Initiator::new(login, get_config)?)))
 }
 
 /// Reads the OAuth token source from a client's configs.
@@ -402,7 +461,7 @@ mod tests {
         assert_eq!(is_security_configured(&scram), Ok(true));
         for (configs, reason) in [
             (vec![("security.protocol", "TLS")], "expected PLAINTEXT, SSL"),
-            (vec![("security.protocol", "SASL_PLAINTEXT")], "GSSAPI (Kerberos) is not supported"),
+            (vec![("security.protocol", "SASL_PLAINTEXT")], "needs a Krb5LoginModule"),
             (vec![scram[0], scram[1]], "sasl.jaas.config is missing"),
             (vec![scram[0], scram[1], ("sasl.jaas.config", "C required username=\"a\";")], "missing the password"),
             (vec![("security.protocol", "SSL"), ("ssl.truststore.location", "/none")], "ssl.truststore.location /none"),
