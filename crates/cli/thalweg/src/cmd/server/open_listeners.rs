@@ -1,0 +1,74 @@
+//! Listeners that require no authentication and are not bound to a loopback address.
+
+use crate::cmd::storage::check_config;
+use cli_common::output::Failure;
+use config::{Listener, NodeConfig, Properties, SecurityProtocol};
+use std::net::IpAddr;
+
+/// Validates `properties` and builds a node configuration.
+///
+/// An open listener on a wildcard address is normally an error. On a machine that has only a loopback interface, such a
+/// listener is bound to loopback instead, so that an interface that is added later cannot expose it.
+pub(super) fn check_or_bind_to_loopback(properties: &Properties, source: &str) -> Result<NodeConfig, Failure> {
+    let check = |properties: &Properties| check_config(properties, source, |warning| tracing::warn!("{warning}"));
+    check(properties).or_else(|failure| {
+        let interfaces = std::fs::read_to_string("/proc/self/net/dev");
+        if !interfaces.is_ok_and(|table| has_only_loopback(&table)) {
+            return Err(failure);
+        }
+        let mut permissive = properties.clone();
+        permissive.set("thalweg.insecure.listeners", "true");
+        let config = check_config(&permissive, source, |_| {})?;
+        let mut rebound = properties.clone();
+        let listeners: Vec<String> = config.listeners.iter().map(|listener| on_loopback(&config, listener)).collect();
+        rebound.set("listeners", listeners.join(","));
+        check(&rebound)
+    })
+}
+
+/// Logs a warning that names the open listeners, if there are any.
+pub(super) fn warn_if_open(config: &NodeConfig) {
+    let open = config.listeners.iter().filter(|listener| is_open(config, listener));
+    let listeners = open.map(|listener| listener.name.as_str()).collect::<Vec<_>>().join(",");
+    if !listeners.is_empty() {
+        tracing::warn!(
+            listeners,
+            "listeners require no authentication: anyone who can reach their ports can read and delete all data"
+        );
+    }
+}
+
+fn is_open(config: &NodeConfig, listener: &Listener) -> bool {
+    let host = &listener.bind_endpoint.host;
+    let is_loopback = host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+    !is_loopback
+        && match listener.protocol {
+            SecurityProtocol::Plaintext => true,
+            SecurityProtocol::Ssl => config.listener_value(&listener.name, "ssl.client.auth") != Some("required"),
+            SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl => false,
+        }
+}
+
+/// Returns a listener's entry for `listeners`, with a loopback address if it is open on a wildcard address.
+fn on_loopback(config: &NodeConfig, listener: &Listener) -> String {
+    let (name, configured) = (&listener.name, listener.bind_endpoint.host.as_str());
+    let host = match configured {
+        "" | "0.0.0.0" if is_open(config, listener) => "127.0.0.1",
+        "::" if is_open(config, listener) => "::1",
+        other => other,
+    };
+    if host != configured {
+        tracing::warn!(
+            listener = %name,
+            "binding to {host} instead of all interfaces: the listener requires no authentication, and this machine \
+             has only a loopback interface"
+        );
+    }
+    let port = listener.bind_endpoint.port;
+    if host.contains(':') { format!("{name}://[{host}]:{port}") } else { format!("{name}://{host}:{port}") }
+}
+
+/// Returns whether the text of `/proc/net/dev` lists the loopback interface and no other.
+fn has_only_loopback(table: &str) -> bool {
+    table.lines().filter_map(|line| line.split_once(':')).map(|(name, _)| name.trim()).eq(["lo"])
+}

@@ -1,0 +1,212 @@
+//! Formats empty storage when `thalweg server` starts. Storage is formatted only if every log directory is empty: a
+//! single empty directory may be a disk that failed to mount.
+//!
+//! The first voters of a dynamic quorum depend on the configuration:
+//!
+//! | configuration | first voters |
+//! |---|---|
+//! | `KAFKA_INITIAL_CONTROLLERS` lists this node, and no quorum has a leader | the listed controllers |
+//! | `KAFKA_INITIAL_CONTROLLERS` is set otherwise | none: the node joins with a new directory ID |
+//! | this node is the only bootstrap server | this node |
+//! | `controller.quorum.auto.join.enable=true` | none: the node joins |
+//!
+//! A voter that lost its disk has forgotten its votes and its log, so it must not reuse its directory ID (KIP-853).
+
+use super::{
+    LogDirFormatSpec, all_dirs, default_feature_levels, new_cluster_id, os_seeded_rng, parse_voter, standalone_voters,
+};
+use crate::cmd::environment::{CLUSTER_ID, Environment, INITIAL_CONTROLLERS};
+use cli_common::output::Failure;
+use config::NodeConfig;
+use metadata::MetadataVersion;
+use network::{Channel, ChannelOptions, ClientSecurity};
+use partition_log::{MetaProperties, RealDisk};
+use protocol::messages::describe_quorum_request::{DescribeQuorumRequest, PartitionData, TopicData};
+use record::control::{Voter, Voters};
+use std::borrow::Cow;
+use std::path::PathBuf;
+use std::time::Duration;
+use types::SeededRng;
+
+/// How long each controller has to report whether it leads a quorum.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+const CLUSTER_ID_BYTES_MAX: usize = 255;
+
+/// How to format empty storage if `CLUSTER_ID` is not set.
+#[derive(Clone, Copy)]
+pub(crate) enum DefaultClusterId<'a> {
+    /// Do not format.
+    Unset,
+    /// Generate an ID, which is possible only for a single node.
+    Random,
+    /// Use this ID.
+    Fixed(&'a str),
+}
+
+/// Formats the node's log directories if all of them are empty and a cluster ID is known.
+///
+/// # Errors
+///
+/// Fails if the storage belongs to a cluster other than `CLUSTER_ID`, if a directory is neither empty nor formatted, or
+/// if the configuration does not determine the cluster ID or the first voters.
+pub(crate) fn format_at_startup(
+    config: &NodeConfig,
+    environment: &Environment,
+    default_id: DefaultClusterId<'_>,
+) -> Result<(), Failure> {
+    let configured_id = environment.cluster_id.as_deref();
+    let cluster_id = match (configured_id, default_id) {
+        (Some(id), _) | (None, DefaultClusterId::Fixed(id)) => id.to_owned(),
+        (None, DefaultClusterId::Random) => new_cluster_id()?.to_string(),
+        (None, DefaultClusterId::Unset) => return Ok(()),
+    };
+    let dirs = all_dirs(config);
+    if !needs_format(&dirs, configured_id)? {
+        return Ok(());
+    }
+    if configured_id.is_none() && matches!(default_id, DefaultClusterId::Random) && !is_only_controller(config) {
+        return Err(Failure::msg(format!(
+            "cannot format {}: all nodes of a cluster need the same cluster ID. Set {CLUSTER_ID}, for example to the \
+             output of `thalweg storage random-uuid`",
+            config.metadata_log_dir.display()
+        )));
+    }
+    check_cluster_id(&cluster_id)?;
+    let mut rng = os_seeded_rng()?;
+    let voters = first_voters(config, environment.initial_controllers.as_deref(), &mut rng)?;
+    let levels = default_feature_levels(MetadataVersion::LATEST, config);
+    LogDirFormatSpec { config, cluster_id: &cluster_id, feature_levels: &levels, voters: voters.as_ref(), users: &[] }
+        .write(&dirs, &mut rng)?;
+    tracing::info!(dir = %config.metadata_log_dir.display(), cluster_id, "formatted an empty data directory");
+    Ok(())
+}
+
+/// Returns whether all `dirs` are empty. Fails if one belongs to a cluster other than `cluster_id`.
+fn needs_format(dirs: &[PathBuf], cluster_id: Option<&str>) -> Result<bool, Failure> {
+    let disk = RealDisk::new();
+    let mut is_formatted = false;
+    for dir in dirs {
+        // The node reports an unreadable directory itself, and can run without it if another one is formatted.
+        let Ok(Some(meta)) = MetaProperties::load(&disk, dir) else { continue };
+        if let Some(id) = cluster_id.filter(|id| *id != meta.cluster_id) {
+            return Err(Failure::msg(format!(
+                "{} belongs to cluster {}, but {CLUSTER_ID} is {id}: correct {CLUSTER_ID}, or use another directory",
+                dir.display(),
+                meta.cluster_id
+            )));
+        }
+        is_formatted = true;
+    }
+    if !is_formatted {
+        dirs.iter().try_for_each(|dir| super::check_empty(dir))?;
+    }
+    Ok(!is_formatted)
+}
+
+/// Checks that `meta.properties` can hold a cluster ID. Like Kafka, this does not require a UUID.
+fn check_cluster_id(id: &str) -> Result<(), Failure> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.=+/".contains(&byte);
+    if (1..=CLUSTER_ID_BYTES_MAX).contains(&id.len()) && id.bytes().all(is_allowed) {
+        return Ok(());
+    }
+    Err(Failure::msg(format!(
+        "`{}` is not a valid cluster ID: use the output of `thalweg storage random-uuid`",
+        id.escape_debug()
+    )))
+}
+
+fn bootstrap_servers(config: &NodeConfig) -> impl Iterator<Item = &str> {
+    config::list_items(config.value("controller.quorum.bootstrap.servers").unwrap_or_default())
+}
+
+/// Returns whether this node is a controller and its configuration names no other.
+fn is_only_controller(config: &NodeConfig) -> bool {
+    let is_local = |address: &str| {
+        let Some((host, port)) = address.rsplit_once(':') else { return false };
+        let host = host.trim_start_matches('[').trim_end_matches(']');
+        config.listeners.iter().any(|listener| {
+            let endpoint = &listener.advertised_endpoint;
+            // A client listener may advertise the node's name while the controller listener advertises nothing.
+            let has_port =
+                |other: &config::Listener| other.is_controller && port.parse() == Ok(other.bind_endpoint.port);
+            (endpoint.host == host || ["localhost", "127.0.0.1", "::1"].contains(&host))
+                && config.listeners.iter().any(has_port)
+        })
+    };
+    let is_static = !config.quorum_voters.is_empty();
+    config.roles.controller
+        && if is_static { config.quorum_voters.len() == 1 } else { bootstrap_servers(config).all(is_local) }
+}
+
+/// Returns the voters for the bootstrap snapshot, or `None` if the node gets them from its configuration or a leader.
+fn first_voters(config: &NodeConfig, listed: Option<&str>, rng: &mut SeededRng) -> Result<Option<Voters>, Failure> {
+    match listed {
+        Some(_) if !config.quorum_voters.is_empty() => Err(Failure::msg(format!(
+            "{INITIAL_CONTROLLERS} cannot be used with controller.quorum.voters: for a dynamic quorum, set \
+             controller.quorum.bootstrap.servers instead"
+        ))),
+        _ if !config.roles.controller || !config.quorum_voters.is_empty() => Ok(None),
+        Some(text) => listed_voters(config, text),
+        None if is_only_controller(config) => standalone_voters(config, rng).map(Some),
+        None if config.value("controller.quorum.auto.join.enable") == Some("true") => Ok(None),
+        None => Err(Failure::msg(format!(
+            "cannot format {}: the first voters of the dynamic quorum are unknown. For a new cluster, set \
+             {INITIAL_CONTROLLERS}=ID@HOST:PORT:DIRECTORY-ID,... on every controller. To join a running cluster, set \
+             controller.quorum.auto.join.enable=true",
+            config.metadata_log_dir.display()
+        ))),
+    }
+}
+
+fn listed_voters(config: &NodeConfig, text: &str) -> Result<Option<Voters>, Failure> {
+    let listener = config.controller_listener().unwrap_or_else(|| "CONTROLLER".to_owned());
+    let voters: Result<Vec<Voter>, Failure> = text.split(',').map(|one| parse_voter(one.trim(), &listener)).collect();
+    let voters = voters.map_err(|failure| match failure {
+        Failure::Message(reason) => Failure::msg(format!("{INITIAL_CONTROLLERS}: {reason}")),
+        other @ Failure::BrokenPipe => other,
+    })?;
+    if !voters.iter().any(|voter| voter.node.0 == config.node_id) {
+        return Ok(None);
+    }
+    if let Some(leader) = find_leader(config, &listener)? {
+        tracing::info!(leader, "the quorum already has a leader; joining it with a new directory ID");
+        return Ok(None);
+    }
+    Ok(Some(Voters { voters }))
+}
+
+/// Returns the node ID of the quorum's leader, if it is one of the bootstrap servers.
+fn find_leader(config: &NodeConfig, listener: &str) -> Result<Option<i32>, Failure> {
+    let mechanism = config.listener_value(listener, "sasl.mechanism.controller.protocol");
+    let settings = config.security_properties(listener, mechanism);
+    let security = ClientSecurity::read(&|name| settings.get(name).cloned())
+        .map_err(|reason| Failure::msg(format!("invalid configuration of listener {listener}: {reason}")))?;
+    let options = ChannelOptions { security, ..ChannelOptions::default() };
+    cli_common::runtime::block_on(async {
+        for address in bootstrap_servers(config) {
+            match tokio::time::timeout(PROBE_TIMEOUT, id_if_leader(address, options.clone())).await {
+                Ok(Ok(Some(leader))) => return Ok(Some(leader)),
+                Ok(Ok(None)) => {}
+                // Unreachable controllers are normal while a new cluster starts.
+                Ok(Err(error)) => tracing::debug!(address, %error, "failed to query a controller"),
+                Err(_) => tracing::debug!(address, "timed out while querying a controller"),
+            }
+        }
+        Ok(None)
+    })
+}
+
+/// Returns the node ID of the controller at `address` if it is the leader. Other controllers respond with an error.
+async fn id_if_leader(address: &str, options: ChannelOptions) -> Result<Option<i32>, network::ChannelError> {
+    let channel = Channel::connect(address, options).await?;
+    let topic = TopicData {
+        topic_name: Cow::Borrowed("__cluster_metadata"),
+        partitions: vec![PartitionData::default()],
+        ..TopicData::default()
+    };
+    let request = DescribeQuorumRequest { topics: vec![topic], ..DescribeQuorumRequest::default() };
+    let frame = channel.send(&request, 0).await?;
+    let response = frame.decode()?;
+    let quorum = response.topics.first().and_then(|topic| topic.partitions.first());
+    Ok(quorum.filter(|quorum| quorum.error_code == 0).map(|quorum| quorum.leader_id))
+}
