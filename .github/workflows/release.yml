@@ -23,6 +23,7 @@ jobs:
       - run: rustup toolchain install
       - name: Check that the tag matches the version
         run: test "v$(cargo pkgid --package thalweg | sed 's/.*[#@]//')" = "$GITHUB_REF_NAME"
+      - run: sudo apt-get update && sudo apt-get install --yes debootstrap debian-archive-keyring
       - run: cargo xtask package
       - name: Create a draft release
         env:

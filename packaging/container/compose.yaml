@@ -1,28 +1,32 @@
-# A single local node: `docker compose --file packaging/container/compose.yaml up`.
-# Clients on the host connect to localhost:9092, and other containers in this file connect to thalweg:19092. Each
-# listener advertises the address that its clients can reach.
+# One node with all services, for development: `docker compose --file packaging/container/compose.yaml up --wait`.
+# Clients on the host connect to localhost:9092, and other containers connect to kafka:19092. Each listener advertises
+# the address that its clients can reach.
+#
+# Authentication is disabled: anyone who can reach the ports has full access. They are published on loopback only.
+name: thalweg
 services:
-  thalweg:
-    image: thalweg:latest
-    command:
-      - server
-      - --data=/var/lib/thalweg
-      - --set=listeners=HOST://:9092,PLAINTEXT://:19092
-      - --set=advertised.listeners=HOST://localhost:9092,PLAINTEXT://thalweg:19092
-      - --set=listener.security.protocol.map=HOST:PLAINTEXT,PLAINTEXT:PLAINTEXT
-      - --set=thalweg.metrics.listen=:9404
-      # Authentication is disabled: anyone who can reach the ports has full access. The ports are published on loopback
-      # only.
-      - --set=thalweg.insecure.listeners=true
+  kafka:
+    image: thalweg-kafka:0.1.0
+    environment:
+      KAFKA_ADVERTISED_LISTENERS: INTERNAL://kafka:19092,HOST://localhost:9092
+      KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: INTERNAL:PLAINTEXT,HOST:PLAINTEXT
+      KAFKA_INTER_BROKER_LISTENER_NAME: INTERNAL
+      KAFKA_THALWEG_CONSOLE_LISTEN: 0.0.0.0:8080
+      KAFKA_THALWEG_SCHEMA_REGISTRY_LISTEN: 0.0.0.0:8081
+      KAFKA_THALWEG_REST_PROXY_LISTEN: 0.0.0.0:8082
+      KAFKA_THALWEG_SQL_LISTEN: 0.0.0.0:8088
+      KAFKA_THALWEG_METRICS_LISTEN: 0.0.0.0:9404
     ports:
       - 127.0.0.1:9092:9092
+      - 127.0.0.1:8080-8082:8080-8082
+      - 127.0.0.1:8088:8088
       - 127.0.0.1:9404:9404
     volumes:
-      - data:/var/lib/thalweg
+      - data:/var/lib/kafka/data
     stop_grace_period: 3m
-    restart: unless-stopped
     healthcheck:
-      test: [CMD, /usr/bin/thalweg, topic, list, --bootstrap, "127.0.0.1:19092"]
-      interval: 10s
+      test: [CMD, wget, -q, -O, /dev/null, "http://127.0.0.1:9404/readyz"]
+      interval: 2s
+      start_period: 3m
 volumes:
   data:

@@ -1,49 +1,123 @@
-//! Builds the container image as an archived OCI image layout, which `podman load`, `docker load` and
+//! Builds a container image as an archived OCI image layout, which `podman load`, `docker load` and
 //! `skopeo copy oci-archive:` can read. No container engine is needed; the image configuration is read from the
 //! Dockerfile.
 
+use super::kafka_image;
 use super::{BuiltExecutables, DOC_DIR, EXECUTABLES, LICENSE_FILES, Release, create_tar_archive, path_error, sha256};
 use crate::process;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
-const DOCKERFILE: &str = "packaging/container/Dockerfile";
-/// The data directory, which is owned by the Dockerfile's user.
-const DATA_DIR: &str = "var/lib/thalweg";
 const MANIFEST_MEDIA_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 
-/// Builds one image archive for all architectures, and the directories that the Dockerfile copies.
-pub(super) fn build_image(root: &Path, out: &Path, release: &Release, all: &[BuiltExecutables]) -> Result<(), String> {
-    let dockerfile = root.join(DOCKERFILE);
-    let config = config_from_dockerfile(&std::fs::read_to_string(&dockerfile).map_err(path_error(&dockerfile))?)?;
-    let layout = OciLayout { root, dir: out.join("oci") };
-    std::fs::create_dir_all(layout.blobs_dir()).map_err(path_error(&layout.dir))?;
-    let mut manifests = Vec::new();
-    for built in all {
-        let tree = out.join("image").join(built.architecture);
-        for dir in [tree.join("usr/bin"), tree.join(DOC_DIR), tree.join(DATA_DIR)] {
-            std::fs::create_dir_all(&dir).map_err(path_error(&dir))?;
+/// The images that a release has.
+#[derive(Clone, Copy)]
+pub(super) enum Image {
+    /// The image for production, which has only the executables.
+    Minimal,
+    /// The image that replaces `apache/kafka` and `confluentinc/cp-kafka`.
+    Kafka,
+}
+
+impl Image {
+    fn name(self) -> &'static str {
+        match self {
+            Image::Minimal => "thalweg",
+            Image::Kafka => "thalweg-kafka",
         }
-        for name in EXECUTABLES {
-            std::fs::copy(built.dir.join(name), tree.join("usr/bin").join(name)).map_err(path_error(&tree))?;
-        }
-        for name in LICENSE_FILES {
-            std::fs::copy(built.dir.join(name), tree.join(DOC_DIR).join(name)).map_err(path_error(&tree))?;
-        }
-        let layer = layout.build_layer(&tree, &config, release)?;
-        manifests.push(layout.write_manifest(built, &config, &layer, release)?);
     }
-    let index =
-        json!({"schemaVersion": 2, "mediaType": "application/vnd.oci.image.index.v1+json", "manifests": manifests});
-    layout.write_json_file("index.json", &index)?;
-    layout.write_json_file("oci-layout", &json!({"imageLayoutVersion": "1.0.0"}))?;
-    create_tar_archive(root, &layout.dir, &out.join(format!("thalweg-{}-oci.tar", release.version)), release, "0")
+
+    fn dockerfile(self) -> &'static str {
+        match self {
+            Image::Minimal => "packaging/container/Dockerfile",
+            Image::Kafka => "packaging/container/kafka/Dockerfile",
+        }
+    }
+
+    /// Returns the Dockerfile's build context, relative to the output directory.
+    fn context_dir(self) -> &'static str {
+        match self {
+            Image::Minimal => "image",
+            Image::Kafka => "kafka-image",
+        }
+    }
+
+    /// Builds one image archive for all architectures, and the directories that the Dockerfile copies.
+    pub(super) fn build(
+        self,
+        root: &Path,
+        out: &Path,
+        release: &Release,
+        all: &[BuiltExecutables],
+    ) -> Result<(), String> {
+        let path = root.join(self.dockerfile());
+        let dockerfile = std::fs::read_to_string(&path).map_err(path_error(&path))?;
+        let config = config_from_dockerfile(&dockerfile).map_err(|reason| format!("{}: {reason}", path.display()))?;
+        let owned = owned_dirs(&dockerfile);
+        let layout = OciLayout { root, dir: out.join(format!("oci-{}", self.name())), name: self.name() };
+        std::fs::create_dir_all(layout.blobs_dir()).map_err(path_error(&layout.dir))?;
+        let mut manifests = Vec::new();
+        for built in all {
+            let tree = out.join(self.context_dir()).join(built.architecture);
+            for dir in ["usr/bin", DOC_DIR].into_iter().chain(owned.iter().map(|dir| dir.path)) {
+                std::fs::create_dir_all(tree.join(dir)).map_err(path_error(&tree))?;
+            }
+            for (names, dir) in [(EXECUTABLES, "usr/bin"), (LICENSE_FILES, DOC_DIR)] {
+                for name in names {
+                    std::fs::copy(built.dir.join(name), tree.join(dir).join(name)).map_err(path_error(&tree))?;
+                }
+            }
+            let is_dynamic = is_dynamically_linked(&built.dir.join(EXECUTABLES[0]))?;
+            match self {
+                Image::Minimal if is_dynamic => kafka_image::add_libraries(root, built.architecture, &tree)?,
+                Image::Minimal => {}
+                Image::Kafka => kafka_image::add_files(root, built.architecture, &tree)?,
+            }
+            // Only development builds are linked dynamically. They are large, and their images are not distributed.
+            let layer = layout.build_layer(&tree, &owned, release, if is_dynamic { "--fast" } else { "--best" })?;
+            manifests.push(layout.write_manifest(built, &config, &layer, release)?);
+        }
+        let index =
+            json!({"schemaVersion": 2, "mediaType": "application/vnd.oci.image.index.v1+json", "manifests": manifests});
+        layout.write_json_file("index.json", &index)?;
+        layout.write_json_file("oci-layout", &json!({"imageLayoutVersion": "1.0.0"}))?;
+        let archive = out.join(format!("{}-{}-oci.tar", self.name(), release.version));
+        create_tar_archive(root, &layout.dir, &archive, release, "0")
+    }
+}
+
+/// Returns whether an executable names glibc's dynamic loader, which an ELF file does in its first page.
+fn is_dynamically_linked(executable: &Path) -> Result<bool, String> {
+    let mut page = Vec::new();
+    File::open(executable).and_then(|file| file.take(4096).read_to_end(&mut page)).map_err(path_error(executable))?;
+    Ok(String::from_utf8_lossy(&page).contains("/ld-linux"))
+}
+
+/// A directory that a Dockerfile copies with `--chown=USER:GROUP`.
+struct OwnedDir<'a> {
+    /// The path without its leading slash.
+    path: &'a str,
+    user: &'a str,
+    group: &'a str,
+}
+
+fn owned_dirs(dockerfile: &str) -> Vec<OwnedDir<'_>> {
+    let copies = dockerfile.lines().filter_map(|line| line.strip_prefix("COPY --chown="));
+    let parsed = copies.filter_map(|rest| {
+        let (user, group) = rest.split(' ').next()?.split_once(':')?;
+        Some(OwnedDir { path: rest.rsplit_once(" /")?.1, user, group })
+    });
+    parsed.collect()
 }
 
 struct OciLayout<'a> {
     root: &'a Path,
     dir: PathBuf,
+    /// The image's name, without a tag.
+    name: &'static str,
 }
 
 /// A blob in the OCI layout.
@@ -76,29 +150,34 @@ impl OciLayout<'_> {
         Ok(Blob { digest: format!("sha256:{sum}"), bytes })
     }
 
-    /// Builds the layer. The data directory is owned by the image's user and everything else by root.
-    fn build_layer(&self, tree: &Path, config: &Value, release: &Release) -> Result<Layer, String> {
-        let user = config["User"].as_str().and_then(|user| user.split(':').next()).unwrap_or("0");
-        let (rest, layer) = (self.dir.join("data.tar"), self.dir.join("layer.tar"));
-        let exclude = format!("--exclude={DATA_DIR}");
-        let paths = [tree, &*layer, &*rest].map(|path| path.display().to_string());
+    /// Builds the layer, in which root owns everything but the `owned` directories. `level` is an option of gzip.
+    fn build_layer(
+        &self,
+        tree: &Path,
+        owned: &[OwnedDir<'_>],
+        release: &Release,
+        level: &str,
+    ) -> Result<Layer, String> {
+        let layer = self.dir.join("layer.tar");
+        let paths = [tree, &*layer].map(|path| path.display().to_string());
         let time = format!("--mtime=@{}", release.time);
-        let options = ["--create", "--format=gnu", "--sort=name", "--numeric-owner", "--no-recursion", &time];
-        let owned = |user: &str| [format!("--owner={user}"), format!("--group={user}")];
-        let (root, user_owned) = (owned("0"), owned(user));
-        let of_root =
-            ["--recursion", &exclude, &root[0], &root[1], "--file", &paths[1], "--directory", &paths[0], "usr", "var"];
-        process::run(self.root, &[&["tar"], &options[..], &of_root].concat())?;
-        let of_user = [&*user_owned[0], &user_owned[1], "--file", &paths[2], "--directory", &paths[0], DATA_DIR];
-        process::run(self.root, &[&["tar"], &options[..], &of_user].concat())?;
-        process::run(self.root, &["tar", "--concatenate", "--file", &paths[1], &paths[2]])?;
-        std::fs::remove_file(&rest).map_err(path_error(&rest))?;
+        let append = |user: &str, group: &str, members: &[String]| {
+            let (user, group) = (format!("--owner={user}"), format!("--group={group}"));
+            let mut tar = vec!["tar", "--append", "--format=gnu", "--sort=name", "--numeric-owner", "--anchored"];
+            tar.extend([&*time, &user, &group, "--file", &paths[1], "--directory", &paths[0]]);
+            tar.extend(members.iter().map(String::as_str));
+            process::run(self.root, &tar)
+        };
+        let entries = std::fs::read_dir(tree).map_err(path_error(tree))?.flatten();
+        let top: BTreeSet<String> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+        append("0", "0", &owned.iter().map(|dir| format!("--exclude={}", dir.path)).chain(top).collect::<Vec<_>>())?;
+        owned.iter().try_for_each(|dir| append(dir.user, dir.group, &[dir.path.to_owned()]))?;
         let names = process::run_for_stdout(self.root, &["tar", "--list", "--file", &paths[1]])?;
         if let Some(twice) = first_duplicate(&names) {
             return Err(format!("the image layer contains {twice} twice, which podman rejects"));
         }
         let diff_id = format!("sha256:{}", sha256(self.root, &layer)?);
-        process::run(self.root, &["gzip", "--no-name", "--best", &paths[1]])?;
+        process::run(self.root, &["gzip", "--no-name", level, &paths[1]])?;
         Ok(Layer { blob: self.store_blob(&layer.with_extension("tar.gz"))?, diff_id })
     }
 
@@ -117,18 +196,26 @@ impl OciLayout<'_> {
             "rootfs": {"type": "layers", "diff_ids": [layer.diff_id]},
         });
         let image = self.store_blob(&self.write_json_file("config.json", &image)?)?;
+        let name = format!("docker.io/library/{}:{}", self.name, release.version);
+        // Docker's classic image store reads only this file, which cannot tell architectures apart. It gets the first.
+        if !self.dir.join("manifest.json").exists() {
+            let path = |blob: &Blob| format!("blobs/{}", blob.digest.replace(':', "/"));
+            let entry = json!({"Config": path(&image), "RepoTags": [name], "Layers": [path(&layer.blob)]});
+            self.write_json_file("manifest.json", &json!([entry]))?;
+        }
         let manifest = json!({
             "schemaVersion": 2,
             "mediaType": MANIFEST_MEDIA_TYPE,
             "config": blob_descriptor("application/vnd.oci.image.config.v1+json", &image),
             "layers": [blob_descriptor("application/vnd.oci.image.layer.v1.tar+gzip", &layer.blob)],
         });
-        let manifest = self.store_blob(&self.write_json_file("manifest.json", &manifest)?)?;
+        let manifest = self.store_blob(&self.write_json_file("oci-manifest.json", &manifest)?)?;
         let mut entry = blob_descriptor(MANIFEST_MEDIA_TYPE, &manifest);
         entry["platform"] = json!({"architecture": built.architecture, "os": "linux"});
         entry["annotations"] = json!({
-            "org.opencontainers.image.ref.name": release.version,
-            "io.containerd.image.name": format!("docker.io/library/thalweg:{}", release.version),
+            // Podman names a loaded image after the first annotation, and Docker after the second.
+            "org.opencontainers.image.ref.name": name,
+            "io.containerd.image.name": name,
         });
         Ok(entry)
     }
@@ -144,10 +231,10 @@ fn blob_descriptor(media_type: &str, blob: &Blob) -> Value {
     json!({"mediaType": media_type, "digest": blob.digest, "size": blob.bytes})
 }
 
-/// Derives the image configuration from a Dockerfile. Only supports the instructions that this project's Dockerfile
-/// uses.
+/// Derives the image configuration from a Dockerfile. Only supports the instructions that this project's Dockerfiles
+/// use.
 fn config_from_dockerfile(dockerfile: &str) -> Result<Value, String> {
-    let mut config = Map::new();
+    let (mut config, mut variables) = (Map::new(), Vec::new());
     for line in dockerfile.replace("\\\n", " ").lines().filter(|line| !line.starts_with('#')) {
         let Some((instruction, rest)) = line.split_once(' ') else { continue };
         let rest = rest.trim();
@@ -157,16 +244,16 @@ fn config_from_dockerfile(dockerfile: &str) -> Result<Value, String> {
         let (name, value) = match instruction {
             "FROM" | "ARG" | "COPY" => continue,
             "USER" => ("User", json!(rest)),
-            "ENV" => ("Env", json!([rest])),
+            "WORKDIR" => ("WorkingDir", json!(rest)),
+            "ENV" => {
+                variables.push(rest.to_owned());
+                ("Env", json!(variables))
+            }
             "VOLUME" => ("Volumes", json!(set(""))),
             "EXPOSE" => ("ExposedPorts", json!(set("/tcp"))),
             "ENTRYPOINT" => ("Entrypoint", json!(list()?)),
             "CMD" => ("Cmd", json!(list()?)),
-            other => {
-                return Err(format!(
-                    "{DOCKERFILE} has an instruction that this image builder does not support: {other}"
-                ));
-            }
+            other => return Err(format!("this image builder does not support the instruction {other}")),
         };
         config.insert(name.to_owned(), value);
     }

@@ -1,0 +1,22 @@
+# The image that replaces apache/kafka and confluentinc/cp-kafka in development and tests. `cargo xtask package` builds
+# it without a container engine. To build it with Docker, run that command first, then:
+#   docker build --tag thalweg-kafka --file packaging/container/kafka/Dockerfile target/package/kafka-image
+FROM scratch
+ARG TARGETARCH=amd64
+COPY ${TARGETARCH} /
+# Like the images that it replaces, this image lets its user change the start scripts: Testcontainers edits them.
+COPY --chown=1000:0 ${TARGETARCH}/etc/confluent /etc/confluent
+COPY --chown=1000:0 ${TARGETARCH}/etc/kafka /etc/kafka
+COPY --chown=1000:0 ${TARGETARCH}/home/appuser /home/appuser
+COPY --chown=1000:0 ${TARGETARCH}/mnt/shared /mnt/shared
+COPY --chown=1000:0 ${TARGETARCH}/tmp/kafka-logs /tmp/kafka-logs
+COPY --chown=1000:0 ${TARGETARCH}/tmp/kraft-combined-logs /tmp/kraft-combined-logs
+COPY --chown=1000:0 ${TARGETARCH}/var/lib/kafka /var/lib/kafka
+USER 1000:1000
+WORKDIR /home/appuser
+ENV PATH=/usr/local/bin:/usr/bin:/bin:/opt/kafka/bin
+# Allow listeners without authentication, as Kafka does. The node logs a warning that names them.
+ENV KAFKA_THALWEG_INSECURE_LISTENERS=true
+VOLUME /etc/kafka/secrets /mnt/shared/config /var/lib/kafka/data
+EXPOSE 9092
+CMD ["/etc/kafka/docker/run"]

@@ -1,0 +1,65 @@
+# A typical three-node file for apache/kafka. The test changes only the image name.
+x-environment: &environment
+  CLUSTER_ID: MkU3OEVBNTcwNTJENDM2Qk
+  KAFKA_PROCESS_ROLES: broker,controller
+  KAFKA_LISTENERS: PLAINTEXT://:19092,CONTROLLER://:9093,PLAINTEXT_HOST://:9092
+  KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,PLAINTEXT_HOST:PLAINTEXT
+  KAFKA_INTER_BROKER_LISTENER_NAME: PLAINTEXT
+  KAFKA_CONTROLLER_LISTENER_NAMES: CONTROLLER
+  KAFKA_CONTROLLER_QUORUM_VOTERS: 1@kafka-1:9093,2@kafka-2:9093,3@kafka-3:9093
+  KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS: 0
+  KAFKA_MIN_INSYNC_REPLICAS: 2
+  KAFKA_LOG_DIRS: /var/lib/kafka/data
+services:
+  kafka-1:
+    image: apache/kafka:4.4.0
+    hostname: kafka-1
+    ports: ["29092:9092"]
+    environment:
+      <<: *environment
+      KAFKA_NODE_ID: 1
+      KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://kafka-1:19092,PLAINTEXT_HOST://localhost:29092
+    volumes: ["data-1:/var/lib/kafka/data"]
+    healthcheck:
+      test: /opt/kafka/bin/kafka-topics.sh --bootstrap-server localhost:19092 --list
+      interval: 5s
+      retries: 60
+  kafka-2:
+    image: apache/kafka:4.4.0
+    hostname: kafka-2
+    ports: ["39092:9092"]
+    environment:
+      <<: *environment
+      KAFKA_NODE_ID: 2
+      KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://kafka-2:19092,PLAINTEXT_HOST://localhost:39092
+    volumes: ["data-2:/var/lib/kafka/data"]
+    healthcheck:
+      test: /opt/kafka/bin/kafka-cluster.sh cluster-id --bootstrap-server localhost:19092
+      interval: 5s
+      retries: 60
+  kafka-3:
+    image: apache/kafka:4.4.0
+    hostname: kafka-3
+    ports: ["49092:9092"]
+    environment:
+      <<: *environment
+      KAFKA_NODE_ID: 3
+      KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://kafka-3:19092,PLAINTEXT_HOST://localhost:49092
+    volumes: ["data-3:/var/lib/kafka/data"]
+    healthcheck:
+      test: nc -z localhost 9093 && /opt/kafka/bin/kafka-metadata-quorum.sh --bootstrap-server :19092 describe --status
+      interval: 5s
+      retries: 60
+  init:
+    image: apache/kafka:4.4.0
+    depends_on:
+      kafka-1: {condition: service_healthy}
+      kafka-2: {condition: service_healthy}
+      kafka-3: {condition: service_healthy}
+    command: >-
+      bash -c "/opt/kafka/bin/kafka-topics.sh --bootstrap-server kafka-1:19092 --create --if-not-exists
+      --topic orders --partitions 3 --replication-factor 3"
+volumes:
+  data-1:
+  data-2:
+  data-3:

@@ -1,0 +1,109 @@
+#!/bin/bash
+# checks.sh NAME: runs one check of `cargo xtask containers` under engine.sh, which has loaded no image yet.
+# PYTHON, JARS and NODE_PATH locate the clients. The current directory has the links `packaging` and `target/package`.
+set -euo pipefail
+here=${0%/*}
+image=thalweg-kafka:0.1.0
+
+client() { "$PYTHON" "$here/client.py" "$@"; }
+
+# Retries a command until it succeeds.
+eventually() {
+  local end=$((SECONDS + 180))
+  until "$@"; do
+    ((SECONDS < end)) || { echo "timed out: $*" >&2; return 1; }
+    sleep 0.5
+  done
+}
+
+has_output() { [[ $("${@:2}" 2>&1) == *"$1"* ]]; }
+
+# Starts a file that was written for apache/kafka, and checks that its records survive the containers.
+apache_file() {
+  sed "s|image: apache/kafka:.*|image: $image|" "$here/$1" >compose.yaml
+  for count in 1 2; do
+    docker compose --project-name typical up --detach --quiet-pull
+    [[ $(podman wait typical-init-1) == 0 ]]
+    client "$2" orders $count
+    docker compose --project-name typical down
+  done
+}
+
+check_apache_one_node() { apache_file apache-one-node.yaml localhost:9092; }
+check_apache_three_nodes() { apache_file apache-three-nodes.yaml localhost:29092; }
+
+check_no_variables() {
+  podman run --detach --name kafka --publish 9092:9092 $image
+  eventually has_output 'Kafka Server started' podman logs kafka
+  client localhost:9092 events 1
+  has_output 'Cluster ID: 5L6g3nShT-eMCtK--X86sw' podman exec kafka kafka-cluster cluster-id --bootstrap-server :9092
+  has_output 'uid=1000(appuser)' podman exec kafka id
+  podman stop --time 120 kafka
+  [[ $(podman wait kafka) == 0 ]]
+}
+
+check_tls_secrets() {
+  mkdir secrets
+  keytool -genkeypair -keyalg EC -dname CN=localhost -ext SAN=dns:localhost -storetype JKS -keystore secrets/node.jks \
+    -storepass changeit -keypass changeit -ext BasicConstraints=ca:false
+  keytool -exportcert -keystore secrets/node.jks -storepass changeit |
+    keytool -importcert -noprompt -storetype JKS -keystore secrets/trust.jks -storepass changeit
+  echo changeit >secrets/password
+  printf '%s\n' security.protocol=SSL ssl.truststore.{location=/etc/kafka/secrets/trust.jks,password=changeit} \
+    >secrets/client.properties
+  chmod -R a+rX secrets
+  podman run --detach --name kafka --volume "$PWD/secrets:/etc/kafka/secrets" \
+    --env=KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:9092,SSL://localhost:9093 \
+    --env=KAFKA_SSL_KEYSTORE_FILENAME=node.jks --env=KAFKA_SSL_{KEY,KEYSTORE}_CREDENTIALS=password $image
+  local connection=(--bootstrap-server localhost:9093 --command-config /etc/kafka/secrets/client.properties --topic t)
+  podman exec kafka kafka-topics --create "${connection[@]}"
+  echo hello | podman exec --interactive kafka kafka-console-producer "${connection[@]}"
+  has_output hello podman exec kafka kafka-console-consumer "${connection[@]}" --from-beginning --timeout-ms 5000
+}
+
+check_minimal_image() {
+  podman load --quiet --input target/package/thalweg-0.1.0-oci.tar
+  podman run --detach --name minimal --publish 9092:9092 thalweg:0.1.0
+  eventually has_output 'ready 0.0.0.0:9092' podman logs minimal
+  client 127.0.0.1:9092 events 1
+}
+
+services_respond() {
+  eventually curl --fail --silent --output /dev/null localhost:8080/
+  eventually has_output '"id":1' curl --silent --json '{"schema":"\"string\""}' localhost:8081/subjects/s/versions
+  eventually has_output events curl --silent localhost:8082/topics
+  eventually has_output events curl --silent --json '{"ksql":"SHOW TOPICS;"}' localhost:8088/ksql
+}
+
+check_shipped_one_node() {
+  docker compose --file packaging/container/compose.yaml up --wait
+  client localhost:9092 events 1
+  services_respond
+}
+
+# Also replaces a controller's disk: the node must rejoin the quorum under a new directory ID.
+check_shipped_three_nodes() {
+  export COMPOSE_FILE=packaging/container/compose-cluster.yaml
+  docker compose up --wait
+  client localhost:9093 events 1
+  services_respond
+  docker compose rm --stop --force kafka-3
+  podman volume rm thalweg-cluster_data-3
+  docker compose up --wait
+  has_output 'joining it with a new directory ID' docker compose logs kafka-3
+  eventually has_new_voter
+  client localhost:9094 events 2
+}
+
+# Until it has joined, the node is listed as an observer, besides the voter with the old directory ID.
+has_new_voter() {
+  [[ $(podman exec thalweg-cluster-kafka-1-1 thalweg cluster quorum | awk '$1 == 3 {print $2}') =~ ^(voter|leader)$ ]]
+}
+
+check_testcontainers_java() { java -cp "$JARS/*" "$here/Client.java"; }
+check_testcontainers_python() { client; }
+check_testcontainers_node() { node "$here/client.cjs"; }
+
+podman load --quiet --input target/package/thalweg-kafka-0.1.0-oci.tar
+podman tag docker.io/library/$image docker.io/library/thalweg-kafka:8.4.0
+"check_$1"
