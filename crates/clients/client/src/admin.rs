@@ -13,6 +13,7 @@ pub(crate) mod streams_reset;
 mod tokens;
 mod topics;
 mod transactions;
+mod users;
 
 use crate::client::Client;
 pub use acls::{AuthorizedOperations, QuotaEntity};

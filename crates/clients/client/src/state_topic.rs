@@ -110,7 +110,17 @@ impl StateTopic {
                 state.reset();
                 self.position.send_replace(-1);
             } else if error.to_string() != logged {
-                tracing::warn!(topic = self.name, %error, "failed to create or read the topic; retrying");
+                if error.code() == Some(ErrorCode::InvalidReplicationFactor) {
+                    // This is expected until all brokers of a new cluster have started.
+                    tracing::info!(
+                        topic = self.name,
+                        "waiting for more brokers: the topic needs as many as {REPLICATION_FACTOR} specifies"
+                    );
+                } else if error.code() == Some(ErrorCode::UnknownTopicOrPartition) && *self.position.borrow() < 0 {
+                    tracing::info!(topic = self.name, "waiting for the new topic to appear in the metadata");
+                } else {
+                    tracing::warn!(topic = self.name, %error, "failed to create or read the topic; retrying");
+                }
                 logged = error.to_string();
             }
             tokio::time::sleep(RETRY_BACKOFF).await;

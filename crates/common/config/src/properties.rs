@@ -86,11 +86,14 @@ fn unescape(text: &str) -> String {
             Some('r') => out.push('\r'),
             Some('f') => out.push('\x0c'),
             Some('u') => {
-                let digits: String = chars.clone().take(4).collect();
-                match u32::from_str_radix(&digits, 16).ok().and_then(char::from_u32) {
-                    Some(decoded) if digits.len() == 4 => {
+                // A character above U+FFFF is written as two escapes, which form a UTF-16 surrogate pair.
+                let unit = |text: &str| u16::from_str_radix(text.get(..4)?, 16).ok();
+                let rest = chars.as_str();
+                let second = rest.get(4..).and_then(|rest| rest.strip_prefix("\\u")).and_then(unit);
+                match unit(rest).and_then(|first| char::decode_utf16([first].into_iter().chain(second)).next()) {
+                    Some(Ok(decoded)) => {
                         out.push(decoded);
-                        chars.nth(3);
+                        chars.nth(if decoded.len_utf16() == 2 { 9 } else { 3 });
                     }
                     _ => out.push('u'),
                 }

@@ -392,6 +392,17 @@ async fn tls_handshake<S>(
             tracing::debug!(listener = %peer.listener, remote = %peer.remote, "closed a connection: TLS handshake timed out");
             None
         }
+        // Health checks, and clients that exit while they connect to another broker, leave without an error. A client
+        // that rejects the certificate sends an alert instead.
+        Err(error)
+            if matches!(
+                error.kind(),
+                io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe
+            ) =>
+        {
+            tracing::debug!(listener = %peer.listener, remote = %peer.remote, "the client left during the TLS handshake");
+            None
+        }
         Err(error) => {
             if let Some(suppressed) = wiring.log.admit(tokio::time::Instant::now()) {
                 tracing::warn!(listener = %peer.listener, remote = %peer.remote, suppressed, "closed a connection: TLS failed: {}", sanitize_for_log(&error.to_string()));

@@ -115,10 +115,19 @@ impl ScramCredential {
         Self { salt, stored_key, server_key: hash.compute_hmac(salted, b"Server Key"), iterations }
     }
 
+    /// Returns whether the credential was derived from `password`. The comparison takes constant time.
+    #[must_use]
+    pub fn matches_password(&self, hash: ScramHash, password: &str) -> bool {
+        let Some(iterations) = u32::try_from(self.iterations).ok().and_then(NonZeroU32::new) else { return false };
+        let derived = Self::from_password(hash, password, self.salt.clone(), iterations);
+        derived.stored_key.ct_eq(&self.stored_key).into()
+    }
+
     /// Returns a fake credential for an unknown user. No password matches it. The same username always gets the same
     /// salt, so an attacker cannot tell the fake credential from a real one (attack S29 in
     /// `docs/internals/attacks.md`).
-    pub(crate) fn for_unknown_user(hash: ScramHash, user: &str, secret: &[u8]) -> Self {
+    #[must_use]
+    pub fn for_unknown_user(hash: ScramHash, user: &str, secret: &[u8]) -> Self {
         let derive = |label: &str| hash.compute_hmac(secret, format!("{label}:{user}").as_bytes());
         let mut salt = derive("salt");
         salt.truncate(SALT_BYTES);

@@ -21,7 +21,8 @@ const MAX_REFERENCES: usize = 100;
 
 /// A client of a schema registry. Its errors are messages that name the registry, the request and the cause.
 pub struct RegistryClient {
-    url: Uri,
+    /// The URLs of the registry's instances, in the order in which a request tries them.
+    urls: Vec<Uri>,
     tls: Option<Arc<TlsClient>>,
     authorization: Option<String>,
 }
@@ -44,9 +45,14 @@ struct SchemaReference {
     version: i32,
 }
 
+fn is_https(url: &Uri) -> bool {
+    url.scheme_str() == Some("https")
+}
+
 impl RegistryClient {
-    /// Creates a client for the registry at `url`, without connecting to it. `config` looks up client properties, of
-    /// which `basic.auth.user.info` and `schema.registry.ssl.*` are used.
+    /// Creates a client for the registry at `url`, which may be a comma-separated list of its instances, without
+    /// connecting to it. `config` looks up client properties, of which `basic.auth.user.info` and
+    /// `schema.registry.ssl.*` are used.
     ///
     /// # Errors
     ///
@@ -58,15 +64,15 @@ impl RegistryClient {
             );
         }
         let is_http = |url: &Uri| matches!(url.scheme_str(), Some("http" | "https")) && url.host().is_some();
-        let invalid_url =
-            || format!("invalid schema registry URL {url}; expected a single http://HOST:PORT or https://HOST");
-        let url: Uri = url.parse().ok().filter(is_http).ok_or_else(invalid_url)?;
+        let invalid_url = || format!("invalid schema registry URL {url}; expected http://HOST:PORT or https://HOST");
+        let urls: Option<Vec<Uri>> = url.split(',').map(|url| url.trim().parse().ok().filter(is_http)).collect();
+        let urls = urls.ok_or_else(invalid_url)?;
         let tls =
             || TlsSettings::from_configs(&|name| config(&format!("schema.registry.{name}"))).and_then(TlsClient::new);
-        let tls = (url.scheme_str() == Some("https")).then(tls).transpose()?.map(Arc::new);
+        let tls = urls.iter().any(is_https).then(tls).transpose()?.map(Arc::new);
         let login = config("schema.registry.basic.auth.user.info").or_else(|| config("basic.auth.user.info"));
         let authorization = login.map(|login| format!("Basic {}", STANDARD.encode(login)));
-        Ok(RegistryClient { url, tls, authorization })
+        Ok(RegistryClient { urls, tls, authorization })
     }
 
     /// Registers a schema under `subject` unless it is there already, and returns its ID.
@@ -162,8 +168,15 @@ impl RegistryClient {
         path: &str,
         posted: Option<(SchemaType, &str)>,
     ) -> Result<Option<SchemaResponse>, String> {
-        let request = self.build_request(path, posted).map_err(|error| self.error_message(path, error))?;
-        let response = network::fetch(self.tls.clone(), request, MAX_RESPONSE_BYTES).await;
+        let mut response = Err(String::new());
+        for url in &self.urls {
+            let request = self.build_request(url, path, posted).map_err(|error| self.error_message(path, error))?;
+            let tls = self.tls.clone().filter(|_| is_https(url));
+            response = network::fetch(tls, request, MAX_RESPONSE_BYTES).await.map_err(|error| error.to_string());
+            if response.is_ok() {
+                break;
+            }
+        }
         let response =
             response.map_err(|error| self.error_message(path, format!("{error}; check the registry URL")))?;
         match (response.status(), response.body()) {
@@ -179,10 +192,15 @@ impl RegistryClient {
         }
     }
 
-    fn build_request(&self, path: &str, posted: Option<(SchemaType, &str)>) -> hyper::http::Result<Request<String>> {
+    fn build_request(
+        &self,
+        url: &Uri,
+        path: &str,
+        posted: Option<(SchemaType, &str)>,
+    ) -> hyper::http::Result<Request<String>> {
         let mut request = Request::builder()
             .method(if posted.is_some() { Method::POST } else { Method::GET })
-            .uri(format!("{}{path}", self.url.to_string().trim_end_matches('/')))
+            .uri(format!("{}{path}", url.to_string().trim_end_matches('/')))
             .header(CONTENT_TYPE, "application/vnd.schemaregistry.v1+json");
         if let Some(authorization) = &self.authorization {
             request = request.header(AUTHORIZATION, authorization);
@@ -192,6 +210,7 @@ impl RegistryClient {
     }
 
     fn error_message(&self, path: &str, reason: impl std::fmt::Display) -> String {
-        format!("request to the schema registry at {} failed for {path}: {reason}", self.url)
+        let urls: Vec<String> = self.urls.iter().map(Uri::to_string).collect();
+        format!("request to the schema registry at {} failed for {path}: {reason}", urls.join(","))
     }
 }

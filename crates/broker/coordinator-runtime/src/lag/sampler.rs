@@ -224,7 +224,10 @@ async fn write_buffered_records(coordinators: &Coordinators) {
         if unwritten.iter().all(|(_, record)| record.value.is_none()) {
             return;
         }
-        if let Err(reason) = log::create_history_topic(coordinators).await {
+        // The creation is expected to fail while the whole cluster shuts down.
+        if let Err(reason) = log::create_history_topic(coordinators).await
+            && !coordinators.context.image().brokers().all(|broker| broker.is_shutting_down())
+        {
             tracing::warn!(%reason, "failed to create the group lag history topic");
         }
     }

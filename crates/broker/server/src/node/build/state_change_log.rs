@@ -86,8 +86,9 @@ impl StateChangeLog {
         let mut lines: Vec<LogLine> =
             brokers.filter_map(|node| describe_broker(*node, before.broker(*node), image.broker(*node))).collect();
         let groups = self.group_changes(&before, image, changes);
+        let is_cluster_stopping = image.brokers().all(BrokerRegistration::is_shutting_down);
         for (change, group) in groups.iter().take(MAX_GROUPS_PER_UPDATE) {
-            lines.extend(describe_group(*change, group));
+            lines.extend(describe_group(*change, group, is_cluster_stopping));
         }
         let omitted: usize = groups.values().skip(MAX_GROUPS_PER_UPDATE).map(|group| group.count).sum();
         if omitted > 0 {
@@ -161,8 +162,9 @@ fn describe_state(partition: &PartitionRegistration) -> String {
     format!("leader={} leader_epoch={} isr=[{}]", partition.leader, partition.leader_epoch, isr.join(","))
 }
 
-fn describe_group(change: PartitionChange, group: &ChangeGroup) -> Vec<LogLine> {
-    let is_warning = matches!(change, PartitionChange::Offline { .. } | PartitionChange::UncleanElection { .. });
+fn describe_group(change: PartitionChange, group: &ChangeGroup, is_cluster_stopping: bool) -> Vec<LogLine> {
+    let is_warning = matches!(change, PartitionChange::UncleanElection { .. })
+        || matches!(change, PartitionChange::Offline { .. }) && !is_cluster_stopping;
     if group.count > MAX_INDIVIDUAL_LINES {
         let names: Vec<&str> = group.first.iter().map(|(name, _)| name.as_str()).collect();
         let text = format!("{change} partitions={} examples={}", group.count, names.join(","));

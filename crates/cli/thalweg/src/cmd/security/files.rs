@@ -1,74 +1,51 @@
-//! The files that `thalweg security` writes. They use Kafka's config names, so Java clients can read them too.
+//! Names, permissions and escaping of the files that `thalweg security` writes. No file is ever overwritten, because a
+//! lost key or password cannot be recreated.
 
-use super::certificate_authority;
 use cli_common::output::Failure;
 use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
 
-/// The name of the file that stores the node addresses. `thalweg security user` reads it to write the client config of
-/// each new user.
+pub(super) const DEFAULT_OUTPUT_DIR: &str = "security";
+/// The file with the addresses of the listeners that accept client certificates, for `thalweg security user`.
 pub(super) const BOOTSTRAP_FILE: &str = "bootstrap";
 
-/// Port for clients and other brokers.
-const BROKER_PORT: u16 = 9092;
-/// Controller port in a multi-node cluster.
-const CONTROLLER_PORT: u16 = 9093;
-
-/// Returns the `bootstrap.servers` value.
-pub(super) fn bootstrap_servers(hosts: &[String]) -> String {
-    hosts.iter().map(|host| format_host_port(host, BROKER_PORT)).collect::<Vec<_>>().join(",")
+/// Validates that a name can be used unescaped in a certificate, a file name and an ACL.
+pub(super) fn user_name(text: &str) -> Result<String, String> {
+    let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | '@');
+    let is_reserved = text.starts_with("node-") || matches!(text, "ca" | "ca-key" | "ANONYMOUS");
+    if text.starts_with(|c: char| c.is_ascii_alphanumeric()) && text.chars().all(fits) && !is_reserved {
+        return Ok(text.to_owned());
+    }
+    Err("a user name may contain letters, digits, `.`, `-`, `_` and `@`, and cannot be ca or a node name".to_owned())
 }
 
-fn format_host_port(host: &str, port: u16) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+/// Returns the absolute form of `path`. Clients resolve a relative path against their working directory instead of the
+/// config file's directory.
+pub(super) fn absolute_path(path: &Path) -> Result<PathBuf, Failure> {
+    std::path::absolute(path).map_err(|error| Failure::msg(format!("cannot resolve {}: {error}", path.display())))
 }
 
-/// Returns the configuration of node `id` (1-based).
-pub(super) fn node_properties(dir: &Path, hosts: &[String], id: usize, admin: &str) -> String {
-    let node_host = &hosts[id - 1];
-    let stores = format_store_configs(dir, &format!("node-{id}"));
-    let quorum = match hosts.len() {
-        1 => format!(
-            "listeners=SSL://:{BROKER_PORT}\noffsets.topic.replication.factor=1\ntransaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n\
-             share.coordinator.state.topic.replication.factor=1\nshare.coordinator.state.topic.min.isr=1\n"
-        ),
-        _ => {
-            let voter =
-                |(at, host): (usize, &String)| format!("{}@{}", at + 1, format_host_port(host, CONTROLLER_PORT));
-            let voters = hosts.iter().enumerate().map(voter).collect::<Vec<_>>().join(",");
-            format!(
-                "listeners=SSL://:{BROKER_PORT},CONTROLLER://:{CONTROLLER_PORT}\ncontroller.listener.names=CONTROLLER\n\
-                 listener.security.protocol.map=SSL:SSL,CONTROLLER:SSL\ncontroller.quorum.voters={voters}\n"
-            )
-        }
+/// Escapes a value for a Java properties file, which Java reads as ISO 8859-1.
+pub(super) fn escape_property(value: &str) -> String {
+    let escape = |unit: u16| match u8::try_from(unit) {
+        Ok(b'\\') => "\\\\".to_owned(),
+        Ok(byte @ b' '..=b'~') => char::from(byte).to_string(),
+        _ => format!("\\u{unit:04x}"),
     };
-    let nodes: String = (1..=hosts.len()).map(|id| format!(";User:node-{id}")).collect();
-    format!(
-        "# Node {id} of a cluster that uses mutual TLS between nodes and \
-         clients.\nprocess.roles=broker,controller\nnode.id={id}\nlog.dirs=thalweg-data\n{quorum}advertised.listeners=SSL://{}\nsecurity.inter.broker.protocol=SSL\n\n# \
-         Clients must present a certificate. Its common name (CN) is the user \
-         name.\nssl.client.auth=required\nssl.principal.mapping.rules=RULE:^CN=([^,]+)$/$1/\n{stores}\n# Users can \
-         do only what their ACLs allow. Super users can do \
-         everything.\nauthorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\nsuper.users=User:{admin}{nodes}\n",
-        format_host_port(node_host, BROKER_PORT)
-    )
+    value.encode_utf16().map(escape).collect()
 }
 
-/// Returns a user's client configuration.
-pub(super) fn user_properties(dir: &Path, name: &str, bootstrap: &str) -> String {
-    format!("bootstrap.servers={bootstrap}\nsecurity.protocol=SSL\n{}", format_store_configs(dir, name))
+pub(super) fn read(path: &Path) -> Result<String, Failure> {
+    std::fs::read_to_string(path).map_err(|error| Failure::msg(format!("cannot read {}: {error}", path.display())))
 }
 
-fn format_store_configs(dir: &Path, name: &str) -> String {
-    let path = |file: &str| dir.join(file).display().to_string().replace('\\', "\\\\");
-    let (own_pem, trusted) = (path(&format!("{name}.pem")), path(certificate_authority::CA_CERT_FILE));
-    format!(
-        "ssl.keystore.type=PEM\nssl.keystore.location={own_pem}\nssl.truststore.type=PEM\nssl.truststore.location={trusted}\n"
-    )
+/// Creates a directory and its missing parents, so that only their owner may enter them.
+pub(super) fn create_private_dir(path: &Path) -> Result<(), Failure> {
+    let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
+    created.map_err(|error| Failure::msg(format!("cannot create {}: {error}", path.display())))
 }
 
-/// Writes a world-readable file.
 pub(super) fn write_world_readable(path: &Path, text: &str) -> Result<(), Failure> {
     write_with_mode(path, text, 0o644)
 }
@@ -78,7 +55,6 @@ pub(super) fn write_secret(path: &Path, text: &str) -> Result<(), Failure> {
     write_with_mode(path, text, 0o600)
 }
 
-/// Writes a new file. Never overwrites, because a lost key cannot be recreated.
 fn write_with_mode(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
     let file = std::fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(path);
     let written = file.and_then(|mut file| file.write_all(text.as_bytes()));

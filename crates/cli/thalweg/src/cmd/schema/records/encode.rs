@@ -82,9 +82,11 @@ impl EncodeArgs {
             return Ok(encoder);
         }
         let failed = |reason: String| {
-            Failure::msg(format!(
-                "cannot look up the schemas of {topic}: {reason}. Pass --raw to send without a schema"
-            ))
+            // A user who may not describe the topic cannot write to it with --raw either.
+            let is_denied = reason.contains("is not authorized to DESCRIBE TOPIC");
+            let fix =
+                if is_denied { "Grant access with `thalweg acl allow`" } else { "Pass --raw to send without a schema" };
+            Failure::msg(format!("cannot look up the schemas of {topic}: {reason}. {fix}"))
         };
         let mut source = SchemaSource::new(&self.registry, connection, client)?;
         let timed_out = |_| failed("timed out reading the _schemas topic".to_owned());

@@ -16,6 +16,13 @@ pub(crate) struct NewUser {
 }
 
 impl NewUser {
+    /// Derives a credential with a random salt and the default iteration count.
+    pub(super) fn with_password(name: &str, hash: ScramHash, password: &str) -> NewUser {
+        let rounds = NonZeroU32::new(ITERATIONS_MIN.unsigned_abs()).expect("the minimum is positive");
+        let credential = ScramCredential::from_password(hash, password, random_hex().into_bytes(), rounds);
+        NewUser { name: name.to_owned(), hash, credential }
+    }
+
     pub(super) fn to_metadata_record(&self) -> (MetadataRecord<'static>, i16) {
         raft_runtime::scram_record(&self.name, self.hash, self.credential.clone())
     }

@@ -1,0 +1,122 @@
+//! The hosts and ports of the nodes that `thalweg security init` sets up.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+/// The distance between the ports of two nodes on one host, unless `--host` names their ports.
+const PORT_STEP: u16 = 100;
+
+/// The ports of a node. Each discriminant is the default port number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Port {
+    Client = 9092,
+    Controller = 9093,
+    Internal = 9094,
+    Console = 8080,
+    SchemaRegistry = 8081,
+    RestProxy = 8082,
+    Sql = 8088,
+    Postgres = 5433,
+}
+
+pub(super) const KAFKA_PORTS: [Port; 3] = [Port::Client, Port::Controller, Port::Internal];
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Node {
+    pub(super) id: usize,
+    /// A DNS name, or an IP address without brackets.
+    pub(super) host: String,
+    client_port: u16,
+}
+
+impl Node {
+    /// Returns the name of the node's directory, which is also its user name.
+    pub(super) fn name(&self) -> String {
+        format!("node-{}", self.id)
+    }
+
+    /// Returns a port number. All ports are as far from their defaults as the client port is.
+    pub(super) fn port(&self, port: Port) -> i32 {
+        port as i32 + i32::from(self.client_port) - Port::Client as i32
+    }
+
+    /// Returns the `HOST:PORT` at which others reach a port.
+    pub(super) fn address(&self, port: Port) -> String {
+        format_address(&self.host, self.port(port))
+    }
+
+    /// Returns the `HOST:PORT` to bind. Unless the host is a loopback address, the node binds all interfaces, because
+    /// the host may be the address of a NAT gateway or a load balancer.
+    pub(super) fn bind_address(&self, port: Port) -> String {
+        let all = match (KAFKA_PORTS.contains(&port), self.host.contains(':')) {
+            (true, _) => "",
+            (false, true) => "::",
+            (false, false) => "0.0.0.0",
+        };
+        format_address(if self.is_loopback() { self.canonical_host() } else { all }, self.port(port))
+    }
+
+    fn canonical_host(&self) -> &str {
+        if self.host == "localhost" { "127.0.0.1" } else { &self.host }
+    }
+
+    pub(super) fn is_loopback(&self) -> bool {
+        self.canonical_host().parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+    }
+}
+
+fn format_address(host: &str, port: i32) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+/// Returns one port's address on every node, separated by commas.
+pub(super) fn addresses(nodes: &[Node], port: Port) -> String {
+    nodes.iter().map(|node| node.address(port)).collect::<Vec<_>>().join(",")
+}
+
+/// Parses the `HOST[:PORT]` of each node, and checks that the `ports` of all nodes are valid and distinct.
+pub(super) fn parse_nodes(hosts: &[String], ports: &[Port]) -> Result<Vec<Node>, String> {
+    let mut nodes: Vec<Node> = Vec::new();
+    for (id, text) in (1..).zip(hosts) {
+        let (host, port) = parse_host(text.trim()).ok_or_else(|| {
+            format!("`{}` is not the HOST or HOST:PORT at which clients reach a node", text.escape_debug())
+        })?;
+        let mut node = Node { id, host, client_port: Port::Client as u16 };
+        let previous = nodes.iter().rfind(|other| other.canonical_host() == node.canonical_host());
+        let next_port = previous.map(|other| other.client_port.saturating_add(PORT_STEP));
+        node.client_port = port.or(next_port).unwrap_or(node.client_port);
+        nodes.push(node);
+    }
+    if nodes.iter().any(Node::is_loopback) && !nodes.iter().all(Node::is_loopback) {
+        return Err("nodes on other machines cannot reach a loopback address: use that machine's name".to_owned());
+    }
+    let mut owners = BTreeMap::new();
+    for node in &nodes {
+        for number in ports.iter().map(|port| node.port(*port)) {
+            let id = node.id;
+            if !(1024..=65535).contains(&number) {
+                return Err(format!("node {id} would need port {number}: choose a client port closer to 9092"));
+            }
+            if let Some(other) = owners.insert((node.canonical_host(), number), id) {
+                return Err(format!(
+                    "nodes {other} and {id} would both use port {number} on {}: each node needs several ports, so \
+                     choose client ports that are {PORT_STEP} apart, or omit them",
+                    node.host
+                ));
+            }
+        }
+    }
+    Ok(nodes)
+}
+
+fn parse_host(text: &str) -> Option<(String, Option<u16>)> {
+    let has_port = text.parse::<IpAddr>().is_err() && !text.ends_with(']');
+    let (host, port) = match text.rsplit_once(':').filter(|_| has_port) {
+        Some((host, port)) => (host, Some(port.parse().ok()?)),
+        None => (text, None),
+    };
+    let host = host.trim_start_matches('[').trim_end_matches(']');
+    let is_label = |label: &str| !label.is_empty() && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
+    let is_valid = host.parse::<IpAddr>().map_or_else(|_| host.split('.').all(is_label), |ip| !ip.is_unspecified());
+    is_valid.then(|| (host.to_ascii_lowercase(), port))
+}

@@ -1,0 +1,232 @@
+//! `thalweg user`: manages the users that log in with a password (SCRAM, KIP-554).
+//!
+//! Kafka has no request that creates a user: a user exists if it has a credential, and one request changes one of them.
+//! Two commands that create the same user at the same time can therefore both succeed.
+
+mod password;
+
+use crate::cmd::security::client_files::{ClientSettings, PASSWORD_FILE};
+use auth::{Mechanism, ScramHash};
+use authorizer::AclFilter;
+use clap::{Args, Subcommand};
+use cli_common::examples;
+use cli_common::options::{ConnectionArgs, OutputFormat};
+use cli_common::output::{self, Failure, sanitize_for_terminal};
+use client::{Admin, ErrorCode};
+use password::PasswordArgs;
+use serde_json::json;
+use std::path::{Path, PathBuf};
+
+const ALL_HASHES: [ScramHash; 2] = [ScramHash::Sha256, ScramHash::Sha512];
+
+#[derive(Subcommand)]
+pub(crate) enum UserCommand {
+    /// Create a user with a password
+    #[command(alias = "add", after_help = examples!(
+        "thalweg user create alice --generate",
+        "echo 'correct horse battery staple' | thalweg user create bob --mechanism SCRAM-SHA-512",
+    ))]
+    Create(CredentialArgs),
+    /// List the users that have a password
+    #[command(alias = "ls", after_help = examples!("thalweg user list"))]
+    List {
+        #[command(flatten)]
+        connection: ConnectionArgs,
+    },
+    /// Change a user's password; open connections stay authenticated
+    #[command(aliases = ["passwd", "update"], after_help = examples!("thalweg user set-password alice --generate"))]
+    SetPassword(CredentialArgs),
+    /// Delete a user's password, and show the ACLs and quotas that remain
+    #[command(aliases = ["remove", "rm"], after_help = examples!("thalweg user delete alice"))]
+    Delete {
+        /// The user name
+        #[arg(value_parser = parse_name)]
+        name: String,
+        #[command(flatten)]
+        connection: ConnectionArgs,
+    },
+}
+
+#[derive(Args)]
+pub(crate) struct CredentialArgs {
+    /// The user name, which appears in ACLs as `User:NAME`
+    #[arg(value_parser = parse_name)]
+    name: String,
+    #[command(flatten)]
+    password: PasswordArgs,
+    /// Allow only SCRAM-SHA-256 or SCRAM-SHA-512; PostgreSQL clients need the former [default: both for a new user,
+    /// otherwise unchanged]
+    #[arg(long, short, value_parser = parse_mechanism)]
+    mechanism: Option<ScramHash>,
+    /// Write the user's config files for thalweg, Java, librdkafka, kcat, psql and curl to this new directory. The
+    /// password is then generated, unless you pass --password-file
+    #[arg(long, value_name = "DIR")]
+    client_files: Option<PathBuf>,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+fn parse_name(text: &str) -> Result<String, String> {
+    match text.strip_prefix("User:").unwrap_or(text) {
+        "" => Err("the name is empty".to_owned()),
+        name => Ok(name.to_owned()),
+    }
+}
+
+fn parse_mechanism(text: &str) -> Result<ScramHash, String> {
+    let found = ALL_HASHES.into_iter().find(|hash| mechanism_name(*hash).eq_ignore_ascii_case(text));
+    found.ok_or_else(|| "expected SCRAM-SHA-256 or SCRAM-SHA-512".to_owned())
+}
+
+fn mechanism_name(hash: ScramHash) -> &'static str {
+    Mechanism::Scram(hash).name()
+}
+
+impl UserCommand {
+    pub(crate) fn connection(&self) -> &ConnectionArgs {
+        match self {
+            UserCommand::Create(args) | UserCommand::SetPassword(args) => &args.connection,
+            UserCommand::List { connection } | UserCommand::Delete { connection, .. } => connection,
+        }
+    }
+}
+
+pub(crate) async fn run(command: UserCommand) -> Result<(), Failure> {
+    let format = command.connection().output;
+    let admin = Admin::new(command.connection().connect().await?);
+    match &command {
+        UserCommand::Create(args) => {
+            let name = &args.name;
+            if !user_hashes(&admin, name).await?.is_empty() {
+                return Err(Failure::msg(format!(
+                    "user {name} already exists: to change the password, run `thalweg user set-password {name}`"
+                )));
+            }
+            set_password(&admin, args, &[]).await
+        }
+        UserCommand::SetPassword(args) => set_password(&admin, args, &existing_hashes(&admin, &args.name).await?).await,
+        UserCommand::List { .. } => list(&admin, format).await,
+        UserCommand::Delete { name, .. } => delete(&admin, name, format).await,
+    }
+}
+
+/// Returns the mechanisms for which a user has credentials; empty if the user does not exist.
+async fn user_hashes(admin: &Admin, name: &str) -> Result<Vec<ScramHash>, Failure> {
+    let users = admin.scram_users().await?;
+    let mechanisms = users.iter().filter(|(user, _)| user == name).flat_map(|(_, mechanisms)| mechanisms);
+    Ok(mechanisms.filter_map(|mechanism| parse_mechanism(mechanism).ok()).collect())
+}
+
+async fn existing_hashes(admin: &Admin, name: &str) -> Result<Vec<ScramHash>, Failure> {
+    let hashes = user_hashes(admin, name).await?;
+    if hashes.is_empty() {
+        return Err(Failure::msg(format!("user {name} does not exist; see `thalweg user list`")));
+    }
+    Ok(hashes)
+}
+
+/// Replaces the user's credentials for the mechanisms `previous`, which is empty for a new user.
+async fn set_password(admin: &Admin, args: &CredentialArgs, previous: &[ScramHash]) -> Result<(), Failure> {
+    let name = &args.name;
+    let default = if previous.is_empty() { &ALL_HASHES[..] } else { previous };
+    let hashes = args.mechanism.map_or_else(|| default.to_vec(), |hash| vec![hash]);
+    let password = args.password.read(name, args.client_files.is_some())?;
+    // Write the files first, so that a full disk cannot lose a generated password.
+    if let Some(dir) = &args.client_files {
+        write_client_files(args, dir, &password, &hashes)?;
+    }
+    let changed = async {
+        for hash in &hashes {
+            admin.set_scram_password(name, *hash, &password).await?;
+        }
+        // A remaining credential would still accept the old password.
+        for hash in previous.iter().filter(|hash| !hashes.contains(hash)) {
+            admin.delete_scram_credential(name, *hash).await?;
+        }
+        Ok::<(), client::Error>(())
+    };
+    if let Err(error) = changed.await {
+        let files = args.client_files.as_ref().map(|dir| format!("; delete {} before you retry", dir.display()));
+        return Err(Failure::msg(format!("{error}{}", files.unwrap_or_default())));
+    }
+    let mechanisms: Vec<&str> = hashes.into_iter().map(mechanism_name).collect();
+    let verb = if previous.is_empty() { "created" } else { "changed the password of" };
+    let mut text = format!("{verb} user {name} ({})", mechanisms.join(", "));
+    let mut value = json!({ "user": name, "mechanisms": mechanisms });
+    if let Some(dir) = &args.client_files {
+        text += &format!("\nclient files: {}\npassword: in {}", dir.display(), dir.join(PASSWORD_FILE).display());
+        value["client_files"] = json!(dir);
+    } else if args.password.generate {
+        text += &format!("\npassword: {password}\nStore the password now. It cannot be shown again.");
+        value["password"] = json!(password);
+    }
+    output::print_result(args.connection.output, value, text)
+}
+
+fn write_client_files(args: &CredentialArgs, dir: &Path, password: &str, hashes: &[ScramHash]) -> Result<(), Failure> {
+    if std::fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some()) {
+        return Err(Failure::msg(format!(
+            "{} is not empty, and client files are never overwritten: specify a new directory",
+            dir.display()
+        )));
+    }
+    let (config, bootstrap) = (args.connection.load_client_config()?, args.connection.bootstrap_servers()?);
+    ClientSettings::from_client_config(&config, bootstrap)?.write(dir, &args.name, password, hashes)
+}
+
+async fn list(admin: &Admin, format: OutputFormat) -> Result<(), Failure> {
+    let mut users = admin.scram_users().await?;
+    users.sort();
+    if format == OutputFormat::Json {
+        let mut values = users.iter().map(|(user, mechanisms)| json!({ "user": user, "mechanisms": mechanisms }));
+        return values.try_for_each(|value| output::print_json_line(&value));
+    }
+    if users.is_empty() {
+        output::print_empty_notice(format, "no users have a password; create one with `thalweg user create`");
+        return Ok(());
+    }
+    let rows: Vec<Vec<String>> = users.into_iter().map(|(user, mechanisms)| vec![user, mechanisms.join(",")]).collect();
+    output::print_table(&["USER", "MECHANISMS"], &rows)
+}
+
+async fn delete(admin: &Admin, name: &str, format: OutputFormat) -> Result<(), Failure> {
+    let hashes = existing_hashes(admin, name).await?;
+    // Look these up first, because users who delete themselves cannot open another connection.
+    let (acls, quotas) = (remaining_acls(admin, name).await, remaining_quotas(admin, name).await);
+    for hash in hashes {
+        admin.delete_scram_credential(name, hash).await?;
+    }
+    let mut lines = vec![format!("deleted user {name}; open connections stay authenticated until they close")];
+    let mut value = json!({ "deleted": name });
+    for (key, title, command, found) in
+        [("acls", "ACLs", "thalweg acl remove", acls), ("quotas", "quotas", "thalweg quota set --unset", quotas)]
+    {
+        value[key] = json!(found.as_ref().ok());
+        match found {
+            Ok(items) if items.is_empty() => {}
+            Ok(items) => {
+                lines.push(format!("These {title} remain and would apply to a new user {name}; see `{command}`:"));
+                lines.extend(items.iter().map(|item| format!("  {}", sanitize_for_terminal(item))));
+            }
+            Err(error) => output::print_warning(format!("{title} of {name} may remain: {error}")),
+        }
+    }
+    output::print_result(format, value, lines.join("\n"))
+}
+
+async fn remaining_acls(admin: &Admin, name: &str) -> Result<Vec<String>, client::Error> {
+    let filter = AclFilter { principal: Some(format!("User:{name}").into()), ..AclFilter::MATCH_ALL };
+    match admin.acls(&filter).await {
+        Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => Ok(Vec::new()),
+        acls => Ok(acls?.iter().map(ToString::to_string).collect()),
+    }
+}
+
+async fn remaining_quotas(admin: &Admin, name: &str) -> Result<Vec<String>, client::Error> {
+    let mut quotas = admin.quotas().await?;
+    quotas.retain(|(entity, _)| entity.iter().any(|(kind, user)| kind == "user" && user.as_deref() == Some(name)));
+    let lines = quotas.iter().flat_map(|(entity, values)| {
+        values.iter().map(|(quota, value)| format!("{}: {quota}={value}", crate::cmd::quota::format_entity(entity)))
+    });
+    Ok(lines.collect())
+}

@@ -1,0 +1,59 @@
+//! Creates and deletes the SCRAM credentials of users (KIP-554).
+
+use super::Admin;
+use crate::error::Error;
+use auth::{ITERATIONS_MIN, ScramHash};
+use protocol::messages::alter_user_scram_credentials_request::{
+    AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
+};
+use std::num::NonZeroU32;
+
+/// The PBKDF2 iteration count of new credentials, which is also the default of Kafka's tools.
+const ITERATIONS: NonZeroU32 = NonZeroU32::new(ITERATIONS_MIN.unsigned_abs()).expect("the minimum is positive");
+
+impl Admin {
+    /// Creates or replaces a user's credential for one SCRAM mechanism. The password is salted and hashed in this
+    /// process. Brokers accept it as soon as they have replicated the change, which is usually within milliseconds.
+    ///
+    /// # Errors
+    /// Fails if this client may not alter the cluster, or if the user name is empty or reserved.
+    pub async fn set_scram_password(&self, user: &str, hash: ScramHash, password: &str) -> Result<(), Error> {
+        let salt = network::random_hex().into_bytes();
+        let upsertion = ScramCredentialUpsertion {
+            name: user.into(),
+            mechanism: hash.code(),
+            iterations: ITERATIONS_MIN,
+            salted_password: hash.salted_password(password, &salt, ITERATIONS).into(),
+            salt: salt.into(),
+            ..ScramCredentialUpsertion::default()
+        };
+        let request = AlterUserScramCredentialsRequest { upsertions: vec![upsertion], ..Default::default() };
+        self.alter_scram_credentials("cannot set the password", &request).await
+    }
+
+    /// Deletes a user's credential for one SCRAM mechanism. The user's open connections, ACLs and quotas remain.
+    ///
+    /// # Errors
+    /// Fails if this client may not alter the cluster, and with `RESOURCE_NOT_FOUND` if there is no such credential.
+    pub async fn delete_scram_credential(&self, user: &str, hash: ScramHash) -> Result<(), Error> {
+        let deletion = ScramCredentialDeletion { name: user.into(), mechanism: hash.code(), ..Default::default() };
+        let request = AlterUserScramCredentialsRequest { deletions: vec![deletion], ..Default::default() };
+        self.alter_scram_credentials("cannot delete the user's credential", &request).await
+    }
+
+    async fn alter_scram_credentials(
+        &self,
+        context: &'static str,
+        request: &AlterUserScramCredentialsRequest<'_>,
+    ) -> Result<(), Error> {
+        let attempt = async || {
+            let frame = self.client.send(&self.client.controller_channel().await?, request).await?;
+            let response = frame.decode()?;
+            let mut results = response.results.iter();
+            results.try_for_each(|result| {
+                Error::check_error_code(context, result.error_code, result.error_message.as_deref())
+            })
+        };
+        self.client.with_retries(context, attempt).await
+    }
+}
