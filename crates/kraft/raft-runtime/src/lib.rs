@@ -459,6 +459,14 @@ impl MetadataQuorum {
         self.status.load().with_leader_caught_up_at(self.node, self.deps.clock.wall_time())
     }
 
+    /// Returns whether this node is a voter. After a disk replacement, it is not until the quorum lists its new
+    /// metadata directory.
+    pub fn is_voter(&self) -> bool {
+        let status = self.status.load();
+        let is_own_directory = |id: Uuid| status.kraft_version == 0 || id == self.directory_id;
+        status.voters.iter().any(|voter| voter.node == self.node && is_own_directory(voter.directory_id))
+    }
+
     /// Returns the kraft.version level, which is 1 for a dynamic quorum.
     pub fn kraft_version(&self) -> i16 {
         self.status.load().kraft_version

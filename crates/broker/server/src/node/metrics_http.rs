@@ -7,6 +7,7 @@
 //! | `/healthz` | a log directory is offline |
 //! | `/healthz/services` | a service process is down |
 //! | `/readyz` | the node does not serve clients |
+//! | `/readyz/in-sync` | as `/readyz`, or the node is missing from an ISR or, as a controller, from the voters |
 //!
 //! `/healthz` lists a failed service process but does not return 503 for it, because that must not get the broker
 //! restarted.
@@ -20,6 +21,7 @@ use http_server::{
     RunningService,
 };
 use log_dirs::RecoveryProgress;
+use node_context::NodeContext;
 use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock};
 use telemetry::ServiceStatus;
@@ -88,13 +90,18 @@ impl MonitoredNode {
             },
             "/healthz/services" if services.iter().all(|service| service.is_up) => report(true, "ok"),
             "/healthz/services" => report(false, "a service is down"),
-            "/readyz" => match broker {
+            path @ ("/readyz" | "/readyz/in-sync") => match broker {
                 Some(broker) if broker.context.wants_fencing() => Response::text(503, "a disk has stalled"),
-                Some(broker) if broker.context.is_ready() => Response::text(200, "ready"),
+                Some(broker) if broker.context.is_ready() => {
+                    match (path != "/readyz").then(|| out_of_sync_reason(&broker.context)).flatten() {
+                        Some(reason) => Response::text(503, &reason),
+                        None => Response::text(200, "ready"),
+                    }
+                }
                 Some(_) => Response::text(503, "not ready"),
                 None => Response::text(503, &self.recovery_progress.status_line()),
             },
-            _ => Response::text(404, "try /metrics, /healthz, /healthz/services or /readyz"),
+            _ => Response::text(404, "try /metrics, /healthz, /healthz/services, /readyz or /readyz/in-sync"),
         };
         ResponseWithHeaders { response, headers: vec![("connection", "close".to_owned())] }
     }
@@ -106,6 +113,23 @@ impl MonitoredNode {
         };
         Response { status: 200, content_type: Some("text/plain; version=0.0.4".to_owned()), body: Body::from(text) }
     }
+}
+
+/// Returns why the cluster cannot yet rely on this node while another one restarts, or `None` if it can.
+///
+/// Replicas that a reassignment is adding do not count, because their partitions are fully replicated without them.
+/// Offline partitions do not count either, because a replica cannot catch up without a leader.
+fn out_of_sync_reason(context: &NodeContext) -> Option<String> {
+    if context.config.roles.controller && !context.quorum.is_voter() {
+        return Some("not a voter of the metadata quorum".to_owned());
+    }
+    let (image, node) = (context.image(), context.node_id);
+    let nodes = [node];
+    let mut behind = image.topics().partitions_on(&nodes).filter(|(_, _, partition)| {
+        partition.leader != types::NodeId::NONE && !partition.isr.contains(&node) && !partition.adding.contains(&node)
+    });
+    // The response names no partition, because this listener does not authenticate its clients.
+    behind.next().map(|_| format!("out-of-sync replicas: {}", 1 + behind.count()))
 }
 
 #[cfg(test)]

@@ -142,8 +142,7 @@ fn shell_words(line: &str) -> Vec<OsString> {
 /// Asserts that every `thalweg` command in this line parses.
 fn check_command(line: &str) {
     for part in line.split('|').map(str::trim).filter(|part| part.starts_with("thalweg")) {
-        let part = part.split(" > ").next().unwrap_or(part);
-        let parsed = Args::try_parse_from(shell_words(part));
+        let parsed = Args::try_parse_from(shell_words(part).into_iter().take_while(|word| word != ">"));
         assert!(parsed.is_ok(), "{part}: {}", parsed.err().map(|error| error.to_string()).unwrap_or_default());
     }
 }
@@ -198,9 +197,10 @@ fn every_command_has_valid_examples() {
 /// Checks that every command has `--output json`. The scenario `help_examples_print_json` checks what they print.
 #[test]
 fn every_command_has_json_output() {
-    const EXEMPT: [(&str, &str); 5] = [
+    const EXEMPT: [(&str, &str); 6] = [
         ("thalweg server", "runs until it is stopped, and has --log-format json"),
         ("thalweg services", "is a child process of a node"),
+        ("thalweg kubernetes prepare", "is the init container of the Helm chart"),
         ("thalweg demo", "is a narrated tour"),
         ("thalweg completion", "prints a shell script"),
         ("thalweg man", "prints man pages"),

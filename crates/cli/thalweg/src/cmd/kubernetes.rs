@@ -1,0 +1,32 @@
+//! `thalweg kubernetes`: the init container and the hooks of the Helm chart in `packaging/helm/thalweg`. They are
+//! commands because the image has no shell. They are hidden because only the chart runs them.
+
+mod api;
+mod prepare;
+mod resize;
+
+use clap::Subcommand;
+use cli_common::output::Failure;
+use cli_common::runtime::client_command;
+use std::time::Duration;
+
+/// The interval between checks while a command waits for other pods.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Subcommand)]
+pub(crate) enum KubernetesCommand {
+    /// Look up the pod's rack and the cluster ID, and format an empty volume
+    Prepare(prepare::PrepareArgs),
+    /// Before an upgrade: move replicas and voters off the nodes that it removes
+    Drain(resize::DrainArgs),
+    /// After an install or upgrade: wait for the nodes, unregister removed ones and set the administrator's password
+    Finish(resize::FinishArgs),
+}
+
+pub(crate) fn run(command: &KubernetesCommand) -> Result<(), Failure> {
+    match command {
+        KubernetesCommand::Prepare(args) => client_command(0, prepare::run(args)),
+        KubernetesCommand::Drain(args) => client_command(args.size.connection.verbose, resize::drain(args)),
+        KubernetesCommand::Finish(args) => client_command(args.size.connection.verbose, resize::finish(args)),
+    }
+}

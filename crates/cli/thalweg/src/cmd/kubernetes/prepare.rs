@@ -1,0 +1,192 @@
+//! `thalweg kubernetes prepare`: the init container of a node.
+//!
+//! An empty volume does not show whether the cluster is new or the pod has lost its disk. A ConfigMap with the cluster
+//! ID decides this, because the API server lets only one request create it:
+//!
+//! 1. If the ConfigMap does not exist, node 0 stores a random ID on its volume, and then creates the ConfigMap with it.
+//!    The other nodes wait.
+//! 2. The node whose volume has the ConfigMap's ID formats itself as the only voter, and deletes the stored ID. A crash
+//!    between the steps is harmless, because the next attempt finds the stored ID.
+//! 3. Any other empty volume, including a later one of node 0, is formatted without voters and with a new directory ID.
+//!    Such a node cannot elect itself, and joins the existing quorum (KIP-853).
+//!
+//! A formatted node recreates a missing ConfigMap from its own cluster ID.
+
+use super::RETRY_INTERVAL;
+use super::api::KubernetesApi;
+use crate::cmd::storage::{load_config, new_cluster_id};
+use clap::Args;
+use cli_common::options::parse_name_value;
+use cli_common::output::{Failure, print_line};
+use partition_log::{MetaProperties, RealDisk};
+use serde_json::{Map, Value, json};
+use std::fs::File;
+use std::io::{self, ErrorKind, Write};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+const CLUSTER_ID_KEY: &str = "cluster-id";
+/// The file in which node 0 stores the ID that it proposes. It is next to the metadata log directory.
+const PROPOSAL_FILE: &str = "proposed-cluster-id";
+
+#[derive(Args)]
+pub(crate) struct PrepareArgs {
+    /// The node's server.properties
+    #[arg(long, value_name = "FILE")]
+    config: PathBuf,
+    /// The ConfigMap that records the cluster ID
+    #[arg(long, value_name = "NAME")]
+    config_map: String,
+    /// A label for the ConfigMap; may be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_name_value)]
+    label: Vec<(String, String)>,
+    /// Write the rack to this file
+    #[arg(long, value_name = "FILE", requires_all = ["rack_label", "kubernetes_node"])]
+    rack_file: Option<PathBuf>,
+    /// The label of the Kubernetes node whose value is the rack
+    #[arg(long, value_name = "NAME", requires = "rack_file")]
+    rack_label: Option<String>,
+    /// The Kubernetes node that runs this pod
+    #[arg(long, value_name = "NAME", requires = "rack_file")]
+    kubernetes_node: Option<String>,
+}
+
+pub(super) async fn run(args: &PrepareArgs) -> Result<(), Failure> {
+    let api = KubernetesApi::from_pod()?;
+    // Write the rack first, because the configuration refers to its file.
+    if let (Some(file), Some(label), Some(node)) = (&args.rack_file, &args.rack_label, &args.kubernetes_node) {
+        std::fs::write(file, look_up_rack(&api, node, label).await?).map_err(file_error(file))?;
+    }
+    let config = load_config(&args.config, &[])?;
+    let (dir, record) = (&config.metadata_log_dir, ClusterIdRecord { api: &api, args });
+    let proposal_file = dir.with_file_name(PROPOSAL_FILE);
+    let formatted =
+        if dir.exists() { MetaProperties::load(&RealDisk::new(), dir).map_err(Failure::msg)? } else { None };
+    if let Some(MetaProperties { cluster_id, .. }) = formatted {
+        record.check_or_restore(&cluster_id).await?;
+        print_line(format_args!("the volume belongs to cluster {cluster_id}"))?;
+    } else {
+        if config.node_id == 0 && record.read().await?.is_none() {
+            record.create_if_absent(&propose_cluster_id(&proposal_file)?).await?;
+        }
+        let cluster_id = record.wait().await?;
+        format(&args.config, &cluster_id, read_proposal(&proposal_file)?.as_ref() == Some(&cluster_id))?;
+    }
+    match std::fs::remove_file(&proposal_file) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(file_error(&proposal_file)(error)),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the value of a Kubernetes node's label. Returns an empty string, which means no rack, if it has no such
+/// label, as in most development clusters.
+async fn look_up_rack(api: &KubernetesApi, node: &str, label: &str) -> Result<String, Failure> {
+    let object = api.get(&format!("/api/v1/nodes/{node}")).await?;
+    let object = object.ok_or_else(|| Failure::msg(format!("Kubernetes node {node} does not exist")))?;
+    let rack = object["metadata"]["labels"][label].as_str().unwrap_or_default();
+    if rack.is_empty() {
+        tracing::warn!(node, label, "the Kubernetes node lacks the label; this broker has no rack");
+    }
+    Ok(rack.to_owned())
+}
+
+/// The ConfigMap that records the cluster ID.
+struct ClusterIdRecord<'a> {
+    api: &'a KubernetesApi,
+    args: &'a PrepareArgs,
+}
+
+impl ClusterIdRecord<'_> {
+    fn collection(&self) -> String {
+        format!("/api/v1/namespaces/{}/configmaps", self.api.namespace)
+    }
+
+    async fn read(&self) -> Result<Option<String>, Failure> {
+        let name = &self.args.config_map;
+        let Some(object) = self.api.get(&format!("{}/{name}", self.collection())).await? else { return Ok(None) };
+        match object["data"][CLUSTER_ID_KEY].as_str() {
+            Some(cluster_id) => Ok(Some(cluster_id.to_owned())),
+            None => Err(Failure::msg(format!("ConfigMap {name} has no key {CLUSTER_ID_KEY}: delete or rename it"))),
+        }
+    }
+
+    async fn create_if_absent(&self, cluster_id: &str) -> Result<(), Failure> {
+        let labels: Map<String, Value> =
+            self.args.label.iter().map(|(name, text)| (name.clone(), json!(text))).collect();
+        let object = json!({
+            "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": self.args.config_map, "labels": labels},
+            "immutable": true, "data": {CLUSTER_ID_KEY: cluster_id},
+        });
+        self.api.create_if_absent(&self.collection(), &object).await
+    }
+
+    /// Waits until the ConfigMap exists, and returns its cluster ID.
+    async fn wait(&self) -> Result<String, Failure> {
+        let mut is_reported = false;
+        loop {
+            if let Some(cluster_id) = self.read().await? {
+                return Ok(cluster_id);
+            }
+            if !std::mem::replace(&mut is_reported, true) {
+                print_line(format_args!("waiting for node 0 to create ConfigMap {}", self.args.config_map))?;
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Fails if the ConfigMap names a cluster other than `cluster_id`. Creates it if it is missing.
+    async fn check_or_restore(&self, cluster_id: &str) -> Result<(), Failure> {
+        if self.read().await?.is_none() {
+            self.create_if_absent(cluster_id).await?;
+        }
+        let recorded = self.wait().await?;
+        if recorded == cluster_id {
+            return Ok(());
+        }
+        Err(Failure::msg(format!(
+            "the volume belongs to cluster {cluster_id}, but ConfigMap {} names cluster {recorded}: delete the one \
+             that is left over from another installation",
+            self.args.config_map
+        )))
+    }
+}
+
+fn read_proposal(file: &Path) -> Result<Option<String>, Failure> {
+    match std::fs::read_to_string(file) {
+        Ok(cluster_id) => Ok(Some(cluster_id)),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(file_error(file)(error)),
+    }
+}
+
+/// Returns the ID in `file`, after durably storing a new one if there is none. An earlier proposal is never replaced,
+/// because the request that carried it may still succeed.
+fn propose_cluster_id(file: &Path) -> Result<String, Failure> {
+    if let Some(earlier) = read_proposal(file)? {
+        return Ok(earlier);
+    }
+    let (cluster_id, temporary) = (new_cluster_id()?.to_string(), file.with_extension("tmp"));
+    let store = || {
+        let mut output = File::create(&temporary)?;
+        output.write_all(cluster_id.as_bytes())?;
+        output.sync_all()?;
+        std::fs::rename(&temporary, file)?;
+        file.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all())
+    };
+    store().map_err(file_error(file))?;
+    Ok(cluster_id)
+}
+
+/// Runs `thalweg storage format`, so that the pod's log shows a command that you can look up.
+fn format(config: &Path, cluster_id: &str, is_first_voter: bool) -> Result<(), Failure> {
+    let quorum = if is_first_voter { "--standalone" } else { "--no-initial-controllers" };
+    let (cluster_id, config) = (format!("--cluster-id={cluster_id}"), format!("--config={}", config.display()));
+    let words = ["storage", "format", "--ignore-formatted", quorum, &cluster_id, &config];
+    print_line(format_args!("thalweg {}", words.join(" ")))?;
+    let status = Command::new(std::env::current_exe()?).args(words).status()?;
+    if status.success() { Ok(()) } else { Err(Failure::msg(format!("failed to format the volume: {status}"))) }
+}
+
+fn file_error(path: &Path) -> impl Fn(io::Error) -> Failure {
+    move |error| Failure::msg(format!("{}: {error}", path.display()))
+}

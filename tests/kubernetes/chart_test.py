@@ -1,0 +1,363 @@
+"""chart_test.py THALWEG DIR: runs the Helm chart and the guide's Kubernetes page on a real cluster.
+
+`cargo xtask kubernetes` starts it. The steps depend on each other and run in order. DIR is replaced, and keeps the logs.
+"""
+
+import base64
+import json
+import os
+import re
+import shutil
+import socket
+import ssl
+import subprocess
+import sys
+import threading
+import time
+import urllib.error
+import urllib.request
+from pathlib import Path
+
+from cluster import DEADLINE_SECONDS, NODE_ADDRESS, ZONE, Cluster, apply, get, run, wait_until
+
+ROOT = Path(__file__).resolve().parents[2]
+CHART = "thalweg-0.1.0.tgz"
+IMAGE = "registry.example/thalweg"
+DOMAIN = "default.svc.cluster.local"
+RECORD_INTERVAL_SECONDS = 0.1
+# The guide's sections that have commands, by heading. Running a section removes it.
+SECTIONS = {
+    section.partition("\n")[0]: re.findall(r"^```([^\n]+)\n(.*?)^```", section, re.M | re.S)
+    for section in (ROOT / "docs/book/kubernetes.md").read_text().split("\n## ")
+    if "```sh" in section
+}
+
+
+def guide(heading):
+    """Runs the commands of a section of the guide, and checks the output that it shows."""
+    output = ""
+    for kind, text in SECTIONS.pop(heading):
+        if kind == "sh":
+            # The test machine may be much slower than Helm's default timeout allows.
+            text = text.replace(" --wait \\", " --wait --timeout 15m \\").replace(" --wait\n", " --wait --timeout 15m\n")
+            output = run("bash", "-e", "-o", "pipefail", "-c", text).stdout
+        else:
+            pattern = ".*".join(re.escape(line).replace(r"\.\.\.", ".*") for line in text.splitlines())
+            assert re.search(pattern, output, re.S), f"{heading}: expected\n{text}but got\n{output}"
+
+
+def upgrade(values, check=True):
+    options = ["--reset-then-reuse-values", "--wait", "--timeout=15m", "--set", values]
+    return run("helm", "upgrade", "thalweg", CHART, *options, check=check)
+
+
+def admin(*words, check=True):
+    return run("kubectl", "exec", "thalweg-1", "--", "thalweg", *words, check=check)
+
+
+def pods():
+    found = get("pods", "--selector=app.kubernetes.io/component=node")["items"]
+    return {int(pod["metadata"]["name"].rpartition("-")[2]): pod for pod in found}
+
+
+def pod_ids():
+    return {node: pod["metadata"]["uid"] for node, pod in pods().items()}
+
+
+def is_ready(pod):
+    return any(state["type"] == "Ready" and state["status"] == "True" for state in pod["status"].get("conditions", []))
+
+
+def wait_for_pods(count):
+    wait_until(f"{count} pods are ready", lambda: [is_ready(pod) for pod in pods().values()] == [True] * count)
+
+
+def probe(node, path):
+    """Returns the body of a response from a node's metrics port, or an empty string if it does not respond."""
+    address = pods().get(node, {}).get("status", {}).get("podIP")
+    try:
+        return urllib.request.urlopen(f"http://{address}:9404{path}", timeout=10).read().decode().strip()
+    except urllib.error.HTTPError as error:
+        return error.read().decode().strip()
+    except OSError:
+        return ""
+
+
+def identity():
+    """Returns the generated values that an upgrade must keep."""
+    objects = get("configmap/thalweg-cluster-id", "secret/thalweg-admin", "secret/thalweg-ca")["items"]
+    return [found["data"] for found in objects]
+
+
+def check_members(brokers, controllers):
+    wait_until("the cluster is healthy", lambda: admin("cluster", "health", check=False).returncode == 0)
+    described = json.loads(admin("cluster", "describe", "--output=json").stdout)
+    assert described["cluster_id"] == get("configmap/thalweg-cluster-id")["data"]["cluster-id"], described
+    racks = {broker["id"]: broker["rack"] for broker in described["brokers"]}
+    assert racks == dict.fromkeys(range(brokers), ZONE), described
+    quorum = json.loads(admin("cluster", "quorum", "--output=json").stdout)["replicas"]
+    assert sorted(one["node"] for one in quorum if one["role"] == "voter") == list(range(controllers)), quorum
+
+
+def check_upgrade_fails(values, reason):
+    before = pod_ids(), get("statefulset/thalweg")["spec"]
+    assert upgrade(values, check=False).returncode != 0, f"the upgrade to {values} succeeded"
+    log = run("kubectl", "logs", "job/thalweg-drain").stdout
+    assert reason in log, log
+    assert (pod_ids(), get("statefulset/thalweg")["spec"]) == before, "a failed upgrade changed the pods"
+
+
+def connect(node, port):
+    """Opens a TLS connection to a node without a client certificate."""
+    plain = socket.create_connection((pods()[node]["status"]["podIP"], port), timeout=DEADLINE_SECONDS)
+    context = ssl.create_default_context(cafile="ca.crt")
+    return context.wrap_socket(plain, server_hostname=f"thalweg-{node}.thalweg-nodes.{DOMAIN}")
+
+
+class Load:
+    """A producer outside the cluster that writes consecutive numbers until it is stopped."""
+
+    def __init__(self):
+        command = ["thalweg", "produce", "orders", "--command-config=shop.properties", "--timeout=300"]
+        self.producer = subprocess.Popen(command, stdin=subprocess.PIPE, text=True, bufsize=1)
+        self.sent, self.stopping = 0, threading.Event()
+        self.thread = threading.Thread(target=self.write, daemon=True)
+        self.thread.start()
+
+    def write(self):
+        while not self.stopping.wait(RECORD_INTERVAL_SECONDS):
+            self.producer.stdin.write(f"{self.sent}\n")
+            self.sent += 1
+
+    def stop(self):
+        self.stopping.set()
+        self.thread.join()
+        self.producer.stdin.close()
+        assert self.producer.wait(DEADLINE_SECONDS) == 0, "the producer failed"
+
+    def verify(self):
+        read = run("thalweg", "consume", "orders", "--command-config=shop.properties").stdout.splitlines()
+        assert sorted(read) == sorted(["first order", *map(str, range(self.sent))]), f"read {len(read)} of {self.sent}"
+        print(f"  read all {self.sent} records exactly once")
+
+
+def install():
+    # The pods must meet the strictest Pod Security Standard.
+    run("kubectl", "label", "namespace", "default", "pod-security.kubernetes.io/enforce=restricted")
+    guide("Install the chart")
+    check_members(3, 3)
+
+
+def connect_clients():
+    guide("Connect clients")
+    guide("Allow access from outside Kubernetes")
+    for port in [9093, 9094]:
+        try:
+            connect(0, port).recv(1)
+            raise AssertionError(f"port {port} accepted a client without a certificate")
+        except ssl.SSLError as error:
+            assert "CERTIFICATE_REQUIRED" in str(error), error
+    denied = run("thalweg", "topic", "create", "other", "--command-config=shop.properties", check=False)
+    assert "AUTHORIZATION_FAILED" in denied.stderr, denied
+
+
+def change_configuration():
+    before = pod_ids()
+    guide("Change the configuration or the version")
+    assert not set(before.values()) & set(pod_ids().values()), "a pod kept its old configuration"
+    assert re.search(r"log\.retention\.hours\W+24\b", admin("config", "get", "--broker=0", "--all").stdout)
+    password = base64.b64decode(get("secret/thalweg-admin")["data"]["password"]).decode()
+    host, address = f"thalweg-services.{DOMAIN}", get("service/thalweg-services")["spec"]["clusterIP"]
+    for port, path in [(8080, "/"), (8081, "/subjects"), (8082, "/topics"), (8088, "/info")]:
+        curl = ["curl", "--fail", "--cacert", "ca.crt", "--resolve", f"{host}:{port}:{address}"]
+        curl += ["--user", f"admin:{password}", f"https://{host}:{port}{path}"]
+        wait_until(f"port {port} responds", lambda: run(*curl, check=False).returncode == 0)
+    upgrade("services.console=false,services.schemaRegistry=false,services.restProxy=false,services.sql=false")
+
+
+def block_restart_on_a_lagging_replica():
+    def filter_replication(action, source, verdict):
+        run("iptables", action, "FORWARD", "-p", "tcp", "-s", source, "--dport", "9094", "-j", verdict)
+
+    # The next pod of node 2 can reach the controllers, but cannot replicate. Its address is not known yet.
+    before = pods()
+    rules = [("0.0.0.0/0", "REJECT")] + [(pod["status"]["podIP"], "ACCEPT") for pod in before.values()]
+    for rule in rules:
+        filter_replication("-I", *rule)
+    run("kubectl", "rollout", "restart", "statefulset/thalweg")
+    wait_until("node 2 has a new pod", lambda: pod_ids().get(2) not in [None, before[2]["metadata"]["uid"]])
+    wait_until("node 2 lags", lambda: probe(2, "/readyz/in-sync").startswith("out-of-sync replicas"))
+    address = pods()[2]["status"]["podIP"]
+    filter_replication("-I", address, "REJECT")
+    for rule in rules:
+        filter_replication("-D", *rule)
+    wait_until("node 2 serves clients", lambda: probe(2, "/readyz") == "ready")
+    check_upgrade_fails("podAnnotations.attempt=blocked", "restarting a node is not safe")
+    eviction = json.dumps({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "thalweg-0"}})
+    url = "--raw=/api/v1/namespaces/default/pods/thalweg-0/eviction"
+    assert "disruption budget" in run("kubectl", "create", url, "--filename=-", stdin=eviction, check=False).stderr
+    assert all(pod_ids()[node] == before[node]["metadata"]["uid"] for node in [0, 1]), "a second node restarted"
+    filter_replication("-D", address, "REJECT")
+    run("kubectl", "rollout", "status", "statefulset/thalweg")
+    check_members(3, 3)
+
+
+def scale_out():
+    before = pod_ids()
+    guide("Add brokers")
+    assert before.items() <= pod_ids().items(), "adding brokers restarted a node"
+    check_members(5, 3)
+    assert '"topic":"orders"' in admin("cluster", "log-dirs", "4", "--output=json").stdout
+    upgrade("controllers=5")
+    check_members(5, 5)
+
+
+def scale_in():
+    guide("Remove brokers")
+    check_members(3, 3)
+    check_upgrade_fails("replicas=2,controllers=1", "cannot remove broker 2")
+    check_members(3, 3)
+
+
+def reuse_a_volume_and_roll_back():
+    history = json.loads(run("helm", "history", "thalweg", "--output=json").stdout)
+    [revision] = [entry["revision"] for entry in history if entry["status"] == "deployed"]
+    upgrade("replicas=4")
+    # The controller would reject this topic if broker 3 were still cordoned.
+    create = ["topic", "create", "wide", "--replication-factor=4"]
+    wait_until("broker 3 takes replicas", lambda: admin(*create, check=False).returncode == 0)
+    admin("topic", "delete", "wide")
+    admin("cluster", "move", "orders", "--partition=0", "--to=3,0,1", "--execute")
+    wait_until("the move has completed", lambda: not admin("cluster", "moves", "--output=json").stdout)
+    run("helm", "rollback", "thalweg", revision, "--wait", "--timeout=15m")
+    check_members(3, 3)
+
+
+def replace_a_volume():
+    before = get("persistentvolumeclaim/data-thalweg-0")["spec"]["volumeName"]
+    guide("Replace a volume")
+    wait_for_pods(3)
+    assert get("persistentvolumeclaim/data-thalweg-0")["spec"]["volumeName"] != before
+    check_members(3, 3)
+
+
+def start_node_0_alone_and_empty():
+    run("kubectl", "scale", "statefulset/thalweg", "--replicas=0")
+    wait_for_pods(0)
+    run("kubectl", "delete", "persistentvolumeclaim/data-thalweg-0")
+    run("kubectl", "scale", "statefulset/thalweg", "--replicas=1")
+    wait_until("node 0 runs", lambda: probe(0, "/healthz"))
+    log = run("kubectl", "logs", "thalweg-0", "--container=prepare").stdout
+    assert "--no-initial-controllers" in log, log
+    wait_until("node 0 waits", lambda: "thalweg-1.thalweg-nodes" in run("kubectl", "logs", "thalweg-0").stdout)
+    assert probe(0, "/readyz") != "ready"
+    run("kubectl", "scale", "statefulset/thalweg", "--replicas=3")
+    wait_for_pods(3)
+    check_members(3, 3)
+
+
+def store_own_certificate(serial):
+    request = ["openssl", "req", "-nodes", "-newkey", "rsa:2048", "-x509", "-days", "2", "-set_serial", serial]
+    names = f"subjectAltName=DNS:thalweg.{DOMAIN},DNS:*.thalweg-nodes.{DOMAIN},IP:{NODE_ADDRESS}"
+    extensions = ["-addext", names, "-addext", "basicConstraints=CA:FALSE"]
+    issuer = ["-CA", "ca.crt", "-CAkey", "own-ca.key"]
+    combined = run(*request, *issuer, "-subj", "/O=Example/CN=kafka", *extensions, "-keyout", "-").stdout
+    data = {"tls-combined.pem": combined, "ca.crt": Path("ca.crt").read_text(), "password": "my own, password"}
+    apply({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "own"}, "stringData": data})
+
+
+def reinstall_with_own_secrets():
+    run("helm", "uninstall", "thalweg", "--wait")
+    wait_for_pods(0)
+    # The nodes must restore the cluster ID from their volumes. Node 0 has data, so it must not found a cluster.
+    run("kubectl", "delete", "configmap/thalweg-cluster-id")
+    run("openssl", "req", "-nodes", "-newkey", "rsa:2048", "-x509", "-subj", "/CN=own", "-out", "ca.crt", "-keyout", "own-ca.key")
+    store_own_certificate(1)
+    values = {
+        "image": {"repository": IMAGE},
+        "tls": {"existingSecret": "own", "subject": "CN=kafka,O=Example"},
+        "auth": {"existingSecret": "own"},
+        "external": {"type": "NodePort", "host": NODE_ADDRESS},
+    }
+    run("helm", "install", "thalweg", CHART, "--values=-", "--wait", "--timeout=15m", stdin=json.dumps(values))
+    check_members(3, 3)
+    client = Path("shop.properties")
+    client.write_text(re.sub(r"broker-\d\.kafka\.test", NODE_ADDRESS, client.read_text()))
+    before = pod_ids()
+    store_own_certificate(2)
+    wait_until("the new certificate is used", lambda: connect(0, 9092).getpeercert()["serialNumber"] == "02")
+    assert pod_ids() == before
+
+
+def validate_all_options():
+    # The definition accepts any ServiceMonitor, because the Prometheus Operator's own is not available.
+    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+    spec = {
+        "group": "monitoring.coreos.com",
+        "scope": "Namespaced",
+        "names": {"plural": "servicemonitors", "kind": "ServiceMonitor"},
+        "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}],
+    }
+    name = "servicemonitors.monitoring.coreos.com"
+    apply({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "metadata": {"name": name}, "spec": spec})
+    run("kubectl", "wait", "--for=condition=Established", f"customresourcedefinition/{name}")
+    manifests = run("helm", "template", "other", CHART, "--values", ROOT / "tests/kubernetes/all-options.yaml").stdout
+    run("kubectl", "create", "--dry-run=server", "--validate=strict", "--filename=-", stdin=manifests)
+
+
+def uninstall_and_install_one_node():
+    before = get("configmap/thalweg-cluster-id")["data"]
+    guide("Uninstall")
+    values = f"image.repository={IMAGE},replicas=1,controllers=1,rack.nodeLabel=missing"
+    run("helm", "install", "thalweg", CHART, "--set", values, "--wait", "--timeout=15m")
+    run("helm", "test", "thalweg")
+    assert get("configmap/thalweg-cluster-id")["data"] != before
+
+
+def step(action):
+    started = time.monotonic()
+    action()
+    print(f"ok  {action.__name__} ({time.monotonic() - started:.0f} s)")
+
+
+def test():
+    for action in [validate_all_options, install, connect_clients]:
+        step(action)
+    generated, load = identity(), Load()
+    step(change_configuration)
+    step(block_restart_on_a_lagging_replica)
+    for action in [scale_out, scale_in, reuse_a_volume_and_roll_back, replace_a_volume]:
+        step(action)
+    load.stop()
+    load.verify()
+    restarts = {node: pod["status"]["containerStatuses"][0]["restartCount"] for node, pod in pods().items()}
+    assert not any(restarts.values()), f"nodes crashed: {restarts}"
+    step(start_node_0_alone_and_empty)
+    assert identity() == generated, "an upgrade changed the cluster ID, the password or the CA"
+    step(reinstall_with_own_secrets)
+    load.verify()
+    step(uninstall_and_install_one_node)
+    assert not SECTIONS, f"sections of the guide with commands that were not run: {list(SECTIONS)}"
+
+
+def main(thalweg, dir):
+    shutil.rmtree(dir, ignore_errors=True)
+    cluster = Cluster(dir)
+    try:
+        (dir / "client").mkdir()
+        os.chdir(dir / "client")
+        os.environ["PATH"] = f"{thalweg.parent}:{os.environ['PATH']}"
+        executables = {f"usr/bin/{name}": thalweg.with_name(name) for name in ["thalweg", "thalweg-sql"]}
+        config = {"Entrypoint": ["/usr/bin/thalweg"], "User": "10001:10001", "Env": ["TMPDIR=/var/lib/thalweg"]}
+        cluster.load_image(f"{IMAGE}:0.1.0", executables, config)
+        run("helm", "package", ROOT / "packaging/helm/thalweg")
+        test()
+    except BaseException:
+        print(run("kubectl", "get", "pods,persistentvolumeclaims", check=False).stdout, f"logs are in {dir}/logs")
+        raise
+    finally:
+        cluster.stop()
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]).absolute(), Path(sys.argv[2]).absolute())

@@ -1,0 +1,44 @@
+//! `cargo xtask kubernetes`: installs, upgrades and resizes the Helm chart on a real one-machine Kubernetes cluster.
+//! Needs root on Debian. The test is `tests/kubernetes/chart_test.py`.
+//!
+//! If `THALWEG_CONFORMANCE_BINARY` is set, that executable and the `thalweg-sql` next to it are tested instead of a new
+//! build.
+
+use crate::steps::StepRunner;
+use crate::{process, test_suite};
+use conformance::error::TestError;
+use conformance::external_tools;
+use std::path::{Path, PathBuf};
+
+/// The directory of the cluster's files and logs, relative to the workspace root.
+const WORK_DIR: &str = "target/kubernetes";
+const CONDA_PACKAGES: [&str; 4] = ["kubernetes-server", "kubernetes-helm", "etcd", "coredns"];
+/// The container runtime, its network plugins, and the program that serves as the pods' sandbox process.
+const DEBIAN_PACKAGES: [&str; 6] =
+    ["containerd", "containernetworking-plugins", "catatonit", "iproute2", "iptables", "openssl"];
+
+pub(crate) fn run(root: &Path) -> Result<(), String> {
+    let binary = match std::env::var_os("THALWEG_CONFORMANCE_BINARY") {
+        Some(binary) => PathBuf::from(binary),
+        None => {
+            let steps = StepRunner::new(root);
+            test_suite::build(&steps)?;
+            test_suite::build_sql(&steps)?;
+            test_suite::binary_path(root, test_suite::TEST_PROFILE, "thalweg")
+        }
+    };
+    if !process::succeeds(root, &[&["dpkg", "--status"], &DEBIAN_PACKAGES[..]].concat()) {
+        process::run(root, &["apt-get", "update"])?;
+        process::run(root, &[&["apt-get", "install", "-y", "--no-install-recommends"], &DEBIAN_PACKAGES[..]].concat())?;
+    }
+    let mut path = std::env::var("PATH").unwrap_or_default();
+    for package in CONDA_PACKAGES {
+        let dir = external_tools::object_store_binaries(package);
+        let dir = dir.map_err(|(TestError::Failed(reason) | TestError::Skipped(reason))| reason)?;
+        path = format!("{}:{path}", dir.display());
+    }
+    let (binary, dir) = (binary.display().to_string(), root.join(WORK_DIR).display().to_string());
+    let isolated = ["unshare", "--net", "--mount", "--uts", "--pid", "--fork", "--mount-proc", "--kill-child"];
+    let test = ["python3", "-B", "-u", "tests/kubernetes/chart_test.py", &binary, &dir];
+    process::run_with_env(root, &[&isolated[..], &test].concat(), &[("PATH", &path)])
+}
