@@ -73,7 +73,8 @@ def test_registry_and_records_survive_killed_nodes(thalweg_cluster):
 
 
 def test_cluster_ends_with_a_killed_test_process():
-    script = "import os, thalweg_test_broker as t; c = t.Cluster(); print(c.data_dir, flush=True); os.kill(os.getpid(), 9)"
+    script = "import os, thalweg_test_broker as t; c = t.Cluster(); print(c.data_dir, flush=True)\n"
+    script += "os.kill(os.getpid(), 9)"
     # The cluster inherits standard error, so this returns only after the cluster has exited.
     killed = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True)
     assert (killed.returncode, killed.stderr) == (-9, "")

@@ -136,7 +136,7 @@ async fn run_cluster(args: &DevArgs, is_ready: &mut bool) -> Result<(), Failure>
     }
     tokio::select! {
         stopped = cluster.stop() => outcome.and(stopped),
-        () = signals.next() => Err(Failure::msg("killed the nodes after a second signal; the next start recovers their data")),
+        () = signals.next() => Err(Failure::msg("killed the nodes on a second signal; the next start recovers them")),
     }
 }
 
