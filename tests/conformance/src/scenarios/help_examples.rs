@@ -15,7 +15,7 @@ const SETUP_COMMANDS: [&str; 10] = [
     "thalweg topic create rides orders load copy users test-1 -p 2 --if-not-exists",
     "thalweg config set --topic rides retention.ms=-1 --unset retention.bytes",
     "thalweg config set --topic users cleanup.policy=delete",
-    "seq 1 20 | thalweg produce rides --raw",
+    "seq 1 100 | thalweg produce rides -p 0 --raw",
     "seq 1 20 | thalweg produce load",
     "thalweg consume rides -g billing -n 1",
     "seq 1 20 | thalweg produce orders --transaction",
@@ -141,8 +141,9 @@ fn is_checked_for_json(example: &str) -> bool {
 
 /// Returns whether an example is known to preserve everything that [`SETUP_COMMANDS`] creates.
 fn preserves_test_data(example: &str) -> bool {
-    const SAFE_SUBCOMMANDS: [&str; 8] = ["list", "describe", "get", "cluster", "token", "user", "acl", "security"];
-    example.split(' ').skip(1).take(2).any(|word| SAFE_SUBCOMMANDS.contains(&word))
+    const SAFE_SUBCOMMANDS: &str = "list describe get cluster token user acl security profile version debug doctor \
+                                    quota bench produce consume offsets verify lag show check diff export completion man";
+    example.split(' ').skip(1).take(2).any(|word| SAFE_SUBCOMMANDS.split(' ').any(|safe| safe == word))
 }
 
 /// Returns whether an example runs until it is stopped.
