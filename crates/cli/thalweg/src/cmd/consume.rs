@@ -29,7 +29,7 @@ const OUTPUT_BUFFER_BYTES: usize = 256 * 1024;
     "thalweg consume rides -g billing",
     "thalweg consume rides --share workers",
     "thalweg consume rides --from 2h --until 1h",
-    "thalweg consume rides --filter 'value.km > 5 and key != null' -n 10 -o json",
+    "thalweg consume rides --filter 'value.km >= 5 and key != null' -n 10 -o json",
     "thalweg consume rides --raw -o json -n 3 | thalweg produce copy -i json",
 ))]
 pub(crate) struct ConsumeArgs {
