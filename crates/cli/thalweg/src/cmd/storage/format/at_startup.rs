@@ -5,7 +5,7 @@
 //!
 //! | configuration | first voters |
 //! |---|---|
-//! | `KAFKA_INITIAL_CONTROLLERS` lists this node, and no quorum has a leader | the listed controllers |
+//! | `KAFKA_INITIAL_CONTROLLERS` lists this node, and no controller has seen an election | the listed controllers |
 //! | `KAFKA_INITIAL_CONTROLLERS` is set otherwise | none: the node joins with a new directory ID |
 //! | this node is the only bootstrap server | this node |
 //! | `controller.quorum.auto.join.enable=true` | none: the node joins |
@@ -21,15 +21,17 @@ use config::NodeConfig;
 use metadata::MetadataVersion;
 use network::{Channel, ChannelOptions, ClientSecurity};
 use partition_log::{MetaProperties, RealDisk};
-use protocol::messages::describe_quorum_request::{DescribeQuorumRequest, PartitionData, TopicData};
+use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use record::control::{Voter, Voters};
-use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
-use types::SeededRng;
+use types::{SeededRng, Uuid};
 
-/// How long each controller has to report whether it leads a quorum.
+/// How long each controller has to report its quorum epoch.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The first version of Fetch with topic IDs.
+const PROBE_FETCH_VERSION: i16 = 13;
 const CLUSTER_ID_BYTES_MAX: usize = 255;
 
 /// How to format empty storage if `CLUSTER_ID` is not set.
@@ -168,25 +170,27 @@ fn listed_voters(config: &NodeConfig, text: &str) -> Result<Option<Voters>, Fail
     if !voters.iter().any(|voter| voter.node.0 == config.node_id) {
         return Ok(None);
     }
-    if let Some(leader) = find_leader(config, &listener)? {
-        tracing::info!(leader, "the quorum already has a leader; joining it with a new directory ID");
+    let listed = text.split(',').filter_map(|voter| Some(voter.split_once('@')?.1.rsplit_once(':')?.0));
+    if let Some(epoch) = find_started_epoch(config, &listener, listed.chain(bootstrap_servers(config)).collect())? {
+        tracing::info!(epoch, "the quorum already exists; joining it with a new directory ID");
         return Ok(None);
     }
     Ok(Some(Voters { voters }))
 }
 
-/// Returns the node ID of the quorum's leader, if it is one of the bootstrap servers.
-fn find_leader(config: &NodeConfig, listener: &str) -> Result<Option<i32>, Failure> {
+/// Returns the epoch of a controller that has seen an election. Looking for a leader is not enough, because this node
+/// may have been the leader. Because of pre-votes (KIP-996), the epoch is 0 until a majority of the voters has run.
+fn find_started_epoch(config: &NodeConfig, listener: &str, addresses: BTreeSet<&str>) -> Result<Option<i32>, Failure> {
     let mechanism = config.listener_value(listener, "sasl.mechanism.controller.protocol");
     let settings = config.security_properties(listener, mechanism);
     let security = ClientSecurity::read(&|name| settings.get(name).cloned())
         .map_err(|reason| Failure::msg(format!("invalid configuration of listener {listener}: {reason}")))?;
     let options = ChannelOptions { security, ..ChannelOptions::default() };
     cli_common::runtime::block_on(async {
-        for address in bootstrap_servers(config) {
-            match tokio::time::timeout(PROBE_TIMEOUT, id_if_leader(address, options.clone())).await {
-                Ok(Ok(Some(leader))) => return Ok(Some(leader)),
-                Ok(Ok(None)) => {}
+        for address in addresses {
+            match tokio::time::timeout(PROBE_TIMEOUT, quorum_epoch(address, options.clone())).await {
+                Ok(Ok(Some(epoch @ 1..))) => return Ok(Some(epoch)),
+                Ok(Ok(_)) => {}
                 // Unreachable controllers are normal while a new cluster starts.
                 Ok(Err(error)) => tracing::debug!(address, %error, "failed to query a controller"),
                 Err(_) => tracing::debug!(address, "timed out while querying a controller"),
@@ -196,17 +200,15 @@ fn find_leader(config: &NodeConfig, listener: &str) -> Result<Option<i32>, Failu
     })
 }
 
-/// Returns the node ID of the controller at `address` if it is the leader. Other controllers respond with an error.
-async fn id_if_leader(address: &str, options: ChannelOptions) -> Result<Option<i32>, network::ChannelError> {
+/// Returns the quorum epoch of the controller at `address`. A Fetch for epoch 0 changes nothing, and a controller in
+/// any role responds to it with its own epoch.
+async fn quorum_epoch(address: &str, options: ChannelOptions) -> Result<Option<i32>, network::ChannelError> {
     let channel = Channel::connect(address, options).await?;
-    let topic = TopicData {
-        topic_name: Cow::Borrowed("__cluster_metadata"),
-        partitions: vec![PartitionData::default()],
-        ..TopicData::default()
-    };
-    let request = DescribeQuorumRequest { topics: vec![topic], ..DescribeQuorumRequest::default() };
-    let frame = channel.send(&request, 0).await?;
+    let partition = FetchPartition { current_leader_epoch: 0, last_fetched_epoch: 0, ..FetchPartition::default() };
+    let topic = FetchTopic { topic_id: Uuid::METADATA_TOPIC, partitions: vec![partition], ..FetchTopic::default() };
+    let request = FetchRequest { topics: vec![topic], ..FetchRequest::default() };
+    let frame = channel.send(&request, PROBE_FETCH_VERSION).await?;
     let response = frame.decode()?;
-    let quorum = response.topics.first().and_then(|topic| topic.partitions.first());
-    Ok(quorum.filter(|quorum| quorum.error_code == 0).map(|quorum| quorum.leader_id))
+    let partition = response.responses.first().and_then(|topic| topic.partitions.first());
+    Ok(partition.map(|partition| partition.current_leader.leader_epoch))
 }
