@@ -5,13 +5,8 @@ FROM scratch
 ARG TARGETARCH=amd64
 COPY ${TARGETARCH} /
 # Like the images that it replaces, this image lets its user change the start scripts: Testcontainers edits them.
-COPY --chown=1000:0 ${TARGETARCH}/etc/confluent /etc/confluent
-COPY --chown=1000:0 ${TARGETARCH}/etc/kafka /etc/kafka
-COPY --chown=1000:0 ${TARGETARCH}/home/appuser /home/appuser
-COPY --chown=1000:0 ${TARGETARCH}/mnt/shared /mnt/shared
-COPY --chown=1000:0 ${TARGETARCH}/tmp/kafka-logs /tmp/kafka-logs
-COPY --chown=1000:0 ${TARGETARCH}/tmp/kraft-combined-logs /tmp/kraft-combined-logs
-COPY --chown=1000:0 ${TARGETARCH}/var/lib/kafka /var/lib/kafka
+RUN chown -R 1000:0 /etc/confluent /etc/kafka /home/appuser /mnt/shared /tmp/kafka-logs /tmp/kraft-combined-logs
+RUN chown -R 1000:0 /var/lib/kafka
 USER 1000:1000
 WORKDIR /home/appuser
 ENV PATH=/usr/local/bin:/usr/bin:/bin:/opt/kafka/bin

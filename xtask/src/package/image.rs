@@ -11,6 +11,8 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+/// The only command that a Dockerfile may run. This builder sets the owners in the layer instead.
+const RUN_CHOWN: &str = "RUN chown -R ";
 const MANIFEST_MEDIA_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 
 /// The images that a release has.
@@ -96,7 +98,7 @@ fn is_dynamically_linked(executable: &Path) -> Result<bool, String> {
     Ok(String::from_utf8_lossy(&page).contains("/ld-linux"))
 }
 
-/// A directory that a Dockerfile copies with `--chown=USER:GROUP`.
+/// A directory to which a Dockerfile gives an owner, with `COPY --chown` or [`RUN_CHOWN`].
 struct OwnedDir<'a> {
     /// The path without its leading slash.
     path: &'a str,
@@ -105,12 +107,15 @@ struct OwnedDir<'a> {
 }
 
 fn owned_dirs(dockerfile: &str) -> Vec<OwnedDir<'_>> {
-    let copies = dockerfile.lines().filter_map(|line| line.strip_prefix("COPY --chown="));
-    let parsed = copies.filter_map(|rest| {
-        let (user, group) = rest.split(' ').next()?.split_once(':')?;
-        Some(OwnedDir { path: rest.rsplit_once(" /")?.1, user, group })
-    });
-    parsed.collect()
+    let mut dirs = Vec::new();
+    for line in dockerfile.lines() {
+        let rest = line.strip_prefix("COPY --chown=").or_else(|| line.strip_prefix(RUN_CHOWN));
+        let mut words = rest.unwrap_or_default().split(' ');
+        if let Some((user, group)) = words.next().and_then(|owner| owner.split_once(':')) {
+            dirs.extend(words.filter_map(|word| word.strip_prefix('/')).map(|path| OwnedDir { path, user, group }));
+        }
+    }
+    dirs
 }
 
 struct OciLayout<'a> {
@@ -243,6 +248,7 @@ fn config_from_dockerfile(dockerfile: &str) -> Result<Value, String> {
         let list = || serde_json::from_str::<Vec<String>>(rest).map_err(|error| format!("{line}: {error}"));
         let (name, value) = match instruction {
             "FROM" | "ARG" | "COPY" => continue,
+            "RUN" if line.starts_with(RUN_CHOWN) => continue,
             "USER" => ("User", json!(rest)),
             "WORKDIR" => ("WorkingDir", json!(rest)),
             "ENV" => {

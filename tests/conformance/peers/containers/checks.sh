@@ -1,7 +1,8 @@
 #!/bin/bash
 # checks.sh NAME: runs one check of `cargo xtask containers` under engine.sh, which has loaded no image yet.
 # PYTHON, JARS and NODE_PATH locate the clients. The current directory has the links `packaging` and `target/package`.
-set -euo pipefail
+set -eEuo pipefail
+trap 'echo "failed at line $LINENO of $0" >&2' ERR
 here=${0%/*}
 image=thalweg-kafka:0.1.0
 
@@ -44,7 +45,7 @@ check_no_variables() {
 
 check_tls_secrets() {
   mkdir secrets
-  keytool -genkeypair -keyalg EC -dname CN=localhost -ext SAN=dns:localhost -storetype JKS -keystore secrets/node.jks \
+  keytool -genkeypair -keyalg RSA -dname CN=localhost -ext SAN=dns:localhost -storetype JKS -keystore secrets/node.jks \
     -storepass changeit -keypass changeit -ext BasicConstraints=ca:false
   keytool -exportcert -keystore secrets/node.jks -storepass changeit |
     keytool -importcert -noprompt -storetype JKS -keystore secrets/trust.jks -storepass changeit
@@ -89,7 +90,7 @@ check_shipped_three_nodes() {
   services_respond
   docker compose rm --stop --force kafka-3
   podman volume rm thalweg-cluster_data-3
-  docker compose up --wait
+  docker compose up --wait --no-recreate
   has_output 'joining it with a new directory ID' docker compose logs kafka-3
   eventually has_new_voter
   client localhost:9094 events 2

@@ -4,7 +4,8 @@ const { KafkaContainer } = require("@testcontainers/kafka");
 const { Kafka, logLevel } = require("kafkajs");
 
 async function main() {
-  const container = await new KafkaContainer("thalweg-kafka:8.4.0").start();
+  // Podman 4.3 lists the image's port 9092 as published even if it is not, and the module would wait for it.
+  const container = await new KafkaContainer("thalweg-kafka:8.4.0").withExposedPorts(9092).start();
   const address = `${container.getHost()}:${container.getMappedPort(9093)}`;
   const kafka = new Kafka({ brokers: [address], logLevel: logLevel.NOTHING, retry: { retries: 10 } });
   const [producer, consumer] = [kafka.producer(), kafka.consumer({ groupId: "test" })];

@@ -32,6 +32,8 @@ chmod +x bin/docker
 export PATH=$PWD/bin:$PATH DOCKER_HOST=unix:///run/engine.sock
 # Testcontainers would pull helper images from a registry.
 export TESTCONTAINERS_RYUK_DISABLED=true TESTCONTAINERS_CHECKS_DISABLE=true
+# The engine shares this network namespace, even if this machine is itself a container.
+export TESTCONTAINERS_CONNECTION_MODE=docker_host TESTCONTAINERS_HOST_OVERRIDE=localhost
 
 podman system service --time 0 "$DOCKER_HOST" 2>engine.log &
 timeout 120 sh -c 'until [ -S /run/engine.sock ]; do sleep 0.1; done'

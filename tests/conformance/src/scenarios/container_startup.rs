@@ -118,19 +118,31 @@ pub(super) fn emptied_voter_rejoins(context: &ScenarioContext<'_>) -> Result<(),
     let cluster = format!("CLUSTER_ID={CLUSTER_ID} KAFKA_INITIAL_CONTROLLERS={}", voters.join(","));
     let launch = |id: usize| ChildProcess::start(&mut server(id, &cluster), &context.path(&format!("node-{id}.log")));
     let majority = [launch(0)?, launch(1)?];
-    let _majority = majority.into_iter().map(await_ready).collect::<Result<Vec<_>, _>>()?;
+    let majority = majority.into_iter().map(await_ready).collect::<Result<Vec<_>, _>>()?;
     // A node that starts late cannot be told from one that lost its disk. Both need a new directory ID.
-    let _third = await_ready(launch(2)?)?;
-    let meta = std::fs::read_to_string(context.path("data-2/meta.properties")).context("meta.properties")?;
-    let new_id = meta.lines().find_map(|line| line.strip_prefix("directory.id=")).unwrap_or("missing");
-    ensure(new_id != directory_id(2), || "the node reused the listed directory ID".to_owned())?;
+    let third = await_ready(launch(2)?)?;
+    let ensure_new_directory_id = |id: usize| {
+        let meta = std::fs::read_to_string(context.path(&format!("data-{id}/meta.properties"))).context("meta")?;
+        let is_new = meta.contains("directory.id=") && !meta.contains(&directory_id(id));
+        ensure(is_new, || format!("node {id} reused the listed directory ID"))
+    };
+    ensure_new_directory_id(2)?;
     let has_rejoined = || {
         // Until it has joined, the node is listed as an observer, besides the voter with the old directory ID.
         let quorum = cli.run_for_stdout(&["cluster", "quorum"])?;
         let roles = quorum.lines().filter_map(|line| line.strip_prefix("2 ")?.split_whitespace().next());
         Ok(matches!(roles.collect::<Vec<_>>()[..], ["voter" | "leader"]).then_some(()))
     };
-    poll_until(CLIENT_DEADLINE, || format!("{new_id} is not a voter"), has_rejoined)
+    poll_until(CLIENT_DEADLINE, || "node 2 is not a voter".to_owned(), has_rejoined)?;
+    // Without a leader, an emptied voter could help a lagging one win, and committed metadata would be lost.
+    drop((majority, third));
+    std::fs::remove_dir_all(context.path("data-1")).context("data-1")?;
+    let _survivor = launch(0)?;
+    let is_listening = || Ok(std::net::TcpStream::connect(&controllers[0]).ok().map(drop));
+    poll_until(CLIENT_DEADLINE, || "node 0 does not listen".to_owned(), is_listening)?;
+    let emptied = ChildProcess::start(&mut server(1, &cluster), &context.path("emptied.log"))?;
+    emptied.await_line(CLIENT_DEADLINE, |line| line.contains("formatted an empty").then_some(()))?;
+    ensure_new_directory_id(1)
 }
 
 /// A copy of the image's scripts, which find each other relative to their own location.
