@@ -17,7 +17,12 @@ use std::process::Command;
 /// What each node logs while it waits for the next one. The next node starts only then, as if a person started them.
 const WAITING_LINES: [&str; 3] = ["waiting for the controller", "waiting for more brokers", "ready "];
 /// Commands that must fail after the page has run, each with a part of its error message.
-const REJECTED_COMMANDS: [(&str, &str); 7] = [
+const REJECTED_COMMANDS: [(&str, &str); 8] = [
+    (
+        "thalweg server --data by-hand --console 127.0.0.1:7001 --set listeners=SASL_PLAINTEXT://127.0.0.1:7000 \
+         --set security.inter.broker.protocol=SASL_PLAINTEXT --set sasl.enabled.mechanisms=SCRAM-SHA-512",
+        "broker.protocol=SCRAM-SHA-512, set listener.name.sasl_plaintext.scram-sha-512.sasl.jaas.config=",
+    ),
     ("thalweg user create bob --generate", "user bob already exists"),
     ("thalweg user delete alice", "user alice does not exist"),
     ("thalweg user set-password alice --generate", "user alice does not exist"),
