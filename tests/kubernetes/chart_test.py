@@ -1,6 +1,6 @@
 """chart_test.py THALWEG DIR: runs the Helm chart and the guide's Kubernetes page on a real cluster.
 
-`cargo xtask kubernetes` starts it. The steps depend on each other and run in order. DIR is replaced, and keeps the logs.
+`cargo xtask kubernetes` starts it. The steps build on each other. DIR is replaced, and keeps the logs.
 """
 
 import base64
@@ -18,7 +18,7 @@ import urllib.error
 import urllib.request
 from pathlib import Path
 
-from cluster import DEADLINE_SECONDS, NODE_ADDRESS, ZONE, Cluster, apply, get, run, wait_until
+from cluster import DEADLINE_SECONDS, NEW_CERTIFICATE, NODE_ADDRESS, ZONE, Cluster, apply, get, run, wait_until
 
 ROOT = Path(__file__).resolve().parents[2]
 CHART = "thalweg-0.1.0.tgz"
@@ -39,7 +39,7 @@ def guide(heading):
     for kind, text in SECTIONS.pop(heading):
         if kind == "sh":
             # The test machine may be much slower than Helm's default timeout allows.
-            text = text.replace(" --wait \\", " --wait --timeout 15m \\").replace(" --wait\n", " --wait --timeout 15m\n")
+            text = text.replace(" --wait ", " --wait --timeout 15m ").replace(" --wait\n", " --wait --timeout 15m\n")
             output = run("bash", "-e", "-o", "pipefail", "-c", text).stdout
         else:
             pattern = ".*".join(re.escape(line).replace(r"\.\.\.", ".*") for line in text.splitlines())
@@ -118,7 +118,7 @@ class Load:
     """A producer outside the cluster that writes consecutive numbers until it is stopped."""
 
     def __init__(self):
-        command = ["thalweg", "produce", "orders", "--command-config=shop.properties", "--timeout=300"]
+        command = ["thalweg", "produce", "orders", "--raw", "--command-config=shop.properties", "--timeout=300"]
         self.producer = subprocess.Popen(command, stdin=subprocess.PIPE, text=True, bufsize=1)
         self.sent, self.stopping = 0, threading.Event()
         self.thread = threading.Thread(target=self.write, daemon=True)
@@ -172,6 +172,8 @@ def change_configuration():
         curl = ["curl", "--fail", "--cacert", "ca.crt", "--resolve", f"{host}:{port}:{address}"]
         curl += ["--user", f"admin:{password}", f"https://{host}:{port}{path}"]
         wait_until(f"port {port} responds", lambda: run(*curl, check=False).returncode == 0)
+    login = f"host={host} hostaddr={address} user=admin password={password} sslmode=verify-full sslrootcert=ca.crt"
+    assert run("psql", login, "--tuples-only", "--command=SELECT 6 * 7").stdout.strip() == "42"
     upgrade("services.console=false,services.schemaRegistry=false,services.restProxy=false,services.sql=false")
 
 
@@ -257,7 +259,7 @@ def start_node_0_alone_and_empty():
 
 
 def store_own_certificate(serial):
-    request = ["openssl", "req", "-nodes", "-newkey", "rsa:2048", "-x509", "-days", "2", "-set_serial", serial]
+    request = [*NEW_CERTIFICATE, "-set_serial", serial]
     names = f"subjectAltName=DNS:thalweg.{DOMAIN},DNS:*.thalweg-nodes.{DOMAIN},IP:{NODE_ADDRESS}"
     extensions = ["-addext", names, "-addext", "basicConstraints=CA:FALSE"]
     issuer = ["-CA", "ca.crt", "-CAkey", "own-ca.key"]
@@ -269,9 +271,9 @@ def store_own_certificate(serial):
 def reinstall_with_own_secrets():
     run("helm", "uninstall", "thalweg", "--wait")
     wait_for_pods(0)
-    # The nodes must restore the cluster ID from their volumes. Node 0 has data, so it must not found a cluster.
+    # The nodes must restore the cluster ID from their volumes.
     run("kubectl", "delete", "configmap/thalweg-cluster-id")
-    run("openssl", "req", "-nodes", "-newkey", "rsa:2048", "-x509", "-subj", "/CN=own", "-out", "ca.crt", "-keyout", "own-ca.key")
+    run(*NEW_CERTIFICATE, "-subj", "/CN=own", "-out", "ca.crt", "-keyout", "own-ca.key")
     store_own_certificate(1)
     values = {
         "image": {"repository": IMAGE},
@@ -299,7 +301,8 @@ def validate_all_options():
         "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}],
     }
     name = "servicemonitors.monitoring.coreos.com"
-    apply({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "metadata": {"name": name}, "spec": spec})
+    kind = {"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition"}
+    apply({**kind, "metadata": {"name": name}, "spec": spec})
     run("kubectl", "wait", "--for=condition=Established", f"customresourcedefinition/{name}")
     manifests = run("helm", "template", "other", CHART, "--values", ROOT / "tests/kubernetes/all-options.yaml").stdout
     run("kubectl", "create", "--dry-run=server", "--validate=strict", "--filename=-", stdin=manifests)

@@ -22,6 +22,7 @@ ZONE = "zone-a"
 VOLUMES = 10
 DEADLINE_SECONDS = 600
 POLL_SECONDS = 1
+NEW_CERTIFICATE = ["openssl", "req", "-nodes", "-newkey", "rsa:2048", "-x509", "-days", "2"]
 # The kubelet sets these machine-wide parameters unless they have these values, so it is shown files that have them.
 KERNEL_PARAMETERS = {
     "vm/overcommit_memory": 1,
@@ -33,6 +34,8 @@ KERNEL_PARAMETERS = {
 }
 CONTAINERD_CONFIG = """version = 2
 root = "{dir}/containerd"
+[plugins."io.containerd.internal.v1.opt"]
+path = "{dir}/containerd-opt"
 [plugins."io.containerd.grpc.v1.cri"]
 sandbox_image = "docker.io/library/pause:1"
 restrict_oom_score_adj = true
@@ -98,7 +101,7 @@ class Cluster:
             self.processes[program] = subprocess.Popen([program, *args], stdout=log, stderr=log)
 
     def isolate(self):
-        for path in ["/run", "/var/lib", "/var/log", "/opt", "/usr/libexec"]:
+        for path in ["/run", "/var/lib", "/var/log"]:
             run("mount", "-t", "tmpfs", "none", path)
         for name, value in KERNEL_PARAMETERS.items():
             run("mount", "--bind", self.write(f"sysctl/{name.replace('/', '.')}", f"{value}\n"), f"/proc/sys/{name}")
@@ -116,11 +119,10 @@ class Cluster:
     def write_credentials(self):
         key, certificate, token = self.dir / "api.key", self.dir / "api.crt", secrets.token_hex()
         names = f"subjectAltName=IP:{NODE_ADDRESS},IP:10.96.0.1,DNS:kubernetes.default.svc"
-        request = ["openssl", "req", "-nodes", "-newkey", "rsa:2048", "-x509", "-days", "2"]
         ca = ["-CA", self.dir / "ca.crt", "-CAkey", self.dir / "ca.key"]
-        run(*request, "-subj", "/CN=test-ca", "-out", ca[1], "-keyout", ca[3])
+        run(*NEW_CERTIFICATE, "-subj", "/CN=test-ca", "-out", ca[1], "-keyout", ca[3])
         extensions = ["-addext", names, "-addext", "basicConstraints=CA:FALSE"]
-        run(*request, *ca, "-subj", "/CN=api", *extensions, "-out", certificate, "-keyout", key)
+        run(*NEW_CERTIFICATE, *ca, "-subj", "/CN=api", *extensions, "-out", certificate, "-keyout", key)
         self.write("tokens.csv", f"{token},admin,admin,system:masters\n")
         server = {"server": f"https://{NODE_ADDRESS}:6443", "certificate-authority": str(ca[1])}
         config = {
@@ -151,9 +153,10 @@ class Cluster:
             f"--service-account-signing-key-file={dir}/api.key",
             "--kubelet-preferred-address-types=InternalIP",
         )
-        wait_until("the API server is ready", lambda: run("kubectl", "get", "--raw=/readyz", check=False).stdout == "ok")
+        wait_until("the API is ready", lambda: run("kubectl", "get", "--raw=/readyz", check=False).stdout == "ok")
         shared = [f"--kubeconfig={dir}/kubeconfig", "--leader-elect=false", "--secure-port=0"]
-        self.start("kube-controller-manager", *shared, f"--root-ca-file={dir}/ca.crt", "--node-monitor-grace-period=10m")
+        self.start("kube-controller-manager", *shared, f"--root-ca-file={dir}/ca.crt",
+                   "--node-monitor-grace-period=10m", "--flex-volume-plugin-dir=/run/volume-plugins")
         self.start("kube-scheduler", *shared)
 
     def start_node(self):
@@ -172,6 +175,7 @@ class Cluster:
             "clusterDNS": [NODE_ADDRESS],
             "clusterDomain": "cluster.local",
             "resolvConf": "",
+            "volumePluginDir": "/run/volume-plugins",
             "cgroupsPerQOS": False,
             "enforceNodeAllocatable": [],
             "failSwapOn": False,
@@ -211,7 +215,8 @@ class Cluster:
                 "local": {"path": str(path)},
                 "nodeAffinity": {"required": {"nodeSelectorTerms": [on_node]}},
             }
-            volumes.append({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": f"v{index}"}, "spec": spec})
+            metadata = {"name": f"volume-{index}"}
+            volumes.append({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": metadata, "spec": spec})
         apply(storage_class, *volumes)
 
     def load_image(self, name, executables, config):

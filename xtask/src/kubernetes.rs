@@ -13,9 +13,17 @@ use std::path::{Path, PathBuf};
 /// The directory of the cluster's files and logs, relative to the workspace root.
 const WORK_DIR: &str = "target/kubernetes";
 const CONDA_PACKAGES: [&str; 4] = ["kubernetes-server", "kubernetes-helm", "etcd", "coredns"];
-/// The container runtime, its network plugins, and the program that serves as the pods' sandbox process.
-const DEBIAN_PACKAGES: [&str; 6] =
-    ["containerd", "containernetworking-plugins", "catatonit", "iproute2", "iptables", "openssl"];
+/// The container runtime, its network plugins, the pods' sandbox process, and the tools that the test calls.
+const DEBIAN_PACKAGES: [&str; 8] = [
+    "containerd",
+    "containernetworking-plugins",
+    "catatonit",
+    "iproute2",
+    "iptables",
+    "openssl",
+    "curl",
+    "postgresql-client",
+];
 
 pub(crate) fn run(root: &Path) -> Result<(), String> {
     let binary = match std::env::var_os("THALWEG_CONFORMANCE_BINARY") {
@@ -29,7 +37,8 @@ pub(crate) fn run(root: &Path) -> Result<(), String> {
     };
     if !process::succeeds(root, &[&["dpkg", "--status"], &DEBIAN_PACKAGES[..]].concat()) {
         process::run(root, &["apt-get", "update"])?;
-        process::run(root, &[&["apt-get", "install", "-y", "--no-install-recommends"], &DEBIAN_PACKAGES[..]].concat())?;
+        let install = ["apt-get", "install", "-y", "--no-install-recommends", "--no-upgrade"];
+        process::run(root, &[&install[..], &DEBIAN_PACKAGES[..]].concat())?;
     }
     let mut path = std::env::var("PATH").unwrap_or_default();
     for package in CONDA_PACKAGES {

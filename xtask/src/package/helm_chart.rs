@@ -1,4 +1,4 @@
-//! Builds the Helm chart's archive. It has the layout that `helm package` writes, but is reproducible and needs no Helm.
+//! Builds the Helm chart's archive. It has the layout of `helm package`, but is reproducible and needs no Helm.
 
 use super::{Release, path_error};
 use crate::process;

@@ -99,7 +99,6 @@ pub(super) async fn finish(args: &FinishArgs) -> Result<(), Failure> {
     let admin = connect(connection, FINISH_TIMEOUT).await?;
     retry(FINISH_TIMEOUT, async || set_password(&admin, &args.admin, &password).await).await?;
     retry(FINISH_TIMEOUT, async || check_nodes(&admin, *brokers, *controllers).await).await?;
-    retry(FINISH_TIMEOUT, async || remove_voters(&admin, *controllers).await).await?;
     retry(FINISH_TIMEOUT, async || unregister_brokers(&admin, *brokers).await).await?;
     for broker in 0..*brokers {
         retry(FINISH_TIMEOUT, async || uncordon(&admin, broker).await).await?;
