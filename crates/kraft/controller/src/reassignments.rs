@@ -182,7 +182,7 @@ fn check_policy(
 }
 
 /// Returns the replica count that a partition has once its ongoing reassignment, if any, is complete.
-fn target_replication_factor(partition: &PartitionRegistration) -> usize {
+pub(crate) fn target_replication_factor(partition: &PartitionRegistration) -> usize {
     partition.replicas.iter().filter(|node| !partition.removing.contains(node)).count()
 }
 

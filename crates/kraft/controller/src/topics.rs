@@ -2,6 +2,7 @@
 
 use crate::internal_topics::InternalTopic;
 use crate::placement::{UsableBroker, assign_replicas};
+use crate::reassignments::target_replication_factor;
 use crate::topic_policy::ActiveTopicPolicy;
 use crate::{ChargeMutationQuota, Controller, ControllerResult, VersionedRecord};
 use config::{ConfigOverrides, ConfigSource, RestoreSource, describe_topic, validate_topic};
@@ -488,9 +489,12 @@ impl Controller {
                 .collect::<Result<_, _>>()?,
             None => self.place_partitions(more as usize, factor)?,
         };
+        // `factor` includes the extra replicas of an ongoing reassignment, which the new partitions would keep.
+        let existing =
+            self.image.topics().by_id(id).and_then(|topic| topic.partition(0)).map(target_replication_factor);
         policy.enforce(&requested.name, |policy| {
             policy.check_partitions(requested.count as usize)?;
-            let mut other_factors = assignments.iter().map(Vec::len).filter(|replicas| *replicas != factor);
+            let mut other_factors = assignments.iter().map(Vec::len).filter(|replicas| Some(*replicas) != existing);
             other_factors.try_for_each(|replicas| policy.check_replication_factor(replicas))
         })?;
         let new = |(replicas, index): (&Vec<NodeId>, i32)| self.new_partition(id, index, replicas, LeaderEpoch(0));

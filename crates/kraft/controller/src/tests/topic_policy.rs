@@ -179,6 +179,17 @@ fn topic_that_is_older_than_a_limit_can_still_be_changed_and_moved() {
 }
 
 #[test]
+fn extra_replicas_of_a_reassignment_do_not_raise_the_limit_for_new_partitions() {
+    let mut rig = ControllerFixture::with_static_configs(4, POLICY);
+    let assignments = vec![CreatableReplicaAssignment { broker_ids: vec![1, 2, 3], ..Default::default() }];
+    assert_accepted(rig.create(CreatableTopic { assignments, ..creatable_topic("t", -1, -1) }));
+    assert_accepted(rig.reassign_first_partition(&[2, 3, 4]));
+    assert_violates(rig.grow(2, None), "the replication factor would be 4");
+    assert_violates(rig.grow(2, Some(&[1, 2, 3, 4])), "the replication factor would be 4");
+    assert_accepted(rig.grow(2, Some(&[1, 2, 3])));
+}
+
+#[test]
 fn invalid_policy_is_rejected() {
     let mut rig = ControllerFixture::with_static_configs(1, POLICY);
     for (broker, key, value, expected) in [
