@@ -3,6 +3,11 @@
 use network::ChannelError;
 use types::ErrorCode;
 
+const WRONG_ADDRESS_ADVICE: &str = "set advertised.listeners on that broker to an address that its clients can reach";
+/// A broker that has crashed or is frozen stays in the metadata until its session expires.
+const UNKNOWN_CAUSE_ADVICE: &str =
+    "the broker may be down or frozen; if it responds to other clients, check the network and its advertised address";
+
 /// An error of any client operation.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
@@ -61,7 +66,8 @@ pub enum Error {
 #[derive(Clone, Debug, thiserror::Error)]
 #[error(
     "broker {broker} advertises {address} (according to {metadata_source}), which is unreachable from here \
-     ({reason}): set advertised.listeners on that broker to an address that its clients can reach"
+     ({reason}): {}",
+    if self.is_broker_running { WRONG_ADDRESS_ADVICE } else { UNKNOWN_CAUSE_ADVICE }
 )]
 pub struct AdvertisedUnreachable {
     /// The broker's id.

@@ -76,6 +76,26 @@ async fn advertised_address_of_non_kafka_service_fails_immediately() {
     .await;
 }
 
+/// Regression test: the client blamed `advertised.listeners` for a broker that was down or frozen.
+#[tokio::test(start_paused = true)]
+async fn advertised_address_is_not_blamed_unless_the_broker_is_known_to_run() {
+    let stopped = TcpSocket::new_v4().expect("the socket should be created");
+    stopped.bind("127.0.0.1:0".parse().expect("the address should parse")).expect("the socket should bind");
+    let port = stopped.local_addr().expect("bound").port().into();
+    with_broker(
+        1,
+        |_| {},
+        async |client, _| {
+            let broker = BrokerNode { id: 9, port, ..client.metadata().brokers[&1].clone() };
+            Arc::make_mut(&mut *client.inner.metadata.lock()).brokers.insert(9, broker);
+            let Err(error) = client.channel(PoolId::SHARED, 9).await else { panic!("broker 9 should be unreachable") };
+            let message = error.to_string();
+            assert!(message.contains("down or frozen") && !message.contains("advertised.listeners"), "{message}");
+        },
+    )
+    .await;
+}
+
 #[tokio::test]
 async fn unresponsive_broker_does_not_delay_connections_to_other_brokers() {
     let frozen = TcpListener::bind("127.0.0.1:0").await.expect("the socket should bind");

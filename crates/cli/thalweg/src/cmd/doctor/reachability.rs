@@ -58,7 +58,7 @@ pub(super) async fn check_advertised_listeners(
             findings.push(Finding::error(
                 subject,
                 format!("clients are told to connect to {}: {reason}", node.address()),
-                fix,
+                format!("check that the broker is neither down nor frozen; if it is healthy, {fix}"),
             ));
         } else if is_loopback(&node.host) && has_remote_clients {
             let reason = format!(
