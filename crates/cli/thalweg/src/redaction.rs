@@ -73,6 +73,9 @@ pub(crate) fn redact_urls(text: &[u8]) -> Vec<u8> {
 /// Hides `secrets`, the credentials in URLs, and assignments such as `password=..` in free text.
 pub(crate) fn redact_text(text: &[u8], secrets: &[String]) -> Vec<u8> {
     let mut text = String::from_utf8_lossy(&redact_urls(text)).into_owned();
+    // Replace long secrets first. A short one, such as a user name, may be part of a password.
+    let mut secrets: Vec<&String> = secrets.iter().collect();
+    secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
     for secret in secrets {
         text = text.replace(secret, HIDDEN);
     }
@@ -90,6 +93,12 @@ mod tests {
         }
         assert_eq!(client_config_value("schema.registry.url", "https://a:p@ss@h:1/x"), "https://(hidden)@h:1/x");
         assert_eq!(node_config_value("log.dirs", "/data"), "/data");
+    }
+
+    #[test]
+    fn password_that_contains_the_user_name_is_hidden_entirely() {
+        let config = Properties::parse("sasl.jaas.config=Module required username=\"admin\" password=\"admin-x9\";");
+        assert_eq!(redact_text(b"got admin-x9", &hidden_values(&config, client_config_value)), b"got (hidden)");
     }
 
     #[test]
