@@ -192,6 +192,7 @@ pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
     ("connections_over_max_connections_per_ip_are_refused", limits::connections_per_ip),
     ("our_cli_works_against_kafka", cli_commands::cli_against_kafka),
     ("our_cli_works_against_the_node", cli_commands::cli_against_broker_under_test),
+    ("our_cli_describes_what_a_user_may_see", cli_usability::describe_with_few_permissions),
     ("our_cli_has_colors_confirmations_profiles_and_a_debug_bundle", cli_usability::terminal_profiles_and_bundle),
     ("help_examples_print_json", help_examples::help_examples_print_json),
     ("every_help_example_works", help_examples::help_examples_run),

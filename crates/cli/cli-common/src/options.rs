@@ -143,6 +143,18 @@ impl ConnectionArgs {
         }
     }
 
+    /// Loads the client config for the schema registry at `url`. As with bootstrap addresses, only `--profile` applies a
+    /// profile to a registry other than its own, so that its credentials are not sent there by accident.
+    pub fn load_registry_config(&self, url: Option<&str>) -> Result<Properties, Failure> {
+        let settings = self.load_client_config()?;
+        let is_explicit = self.profile.is_some()
+            || self.command_config.is_some()
+            || non_empty_env_var("THALWEG_COMMAND_CONFIG").is_some();
+        let urls = url.zip(settings.get("schema.registry.url"));
+        let is_other = urls.is_some_and(|(url, own)| url.trim_end_matches('/') != own.trim_end_matches('/'));
+        Ok(if is_other && !is_explicit { Properties::default() } else { settings })
+    }
+
     /// Returns the command-line arguments that make a child process with the same environment connect in the same way.
     #[must_use]
     pub fn to_args(&self) -> Vec<OsString> {

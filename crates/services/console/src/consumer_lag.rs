@@ -143,7 +143,7 @@ fn partition_lag_json(
     let seconds = match entry.next {
         NextRecord::Available { timestamp_ms, .. } => Some((now_ms - timestamp_ms).max(0) as f64 / 1e3),
         NextRecord::CaughtUp if found.is_some_and(|lag| lag.records == 0) => Some(0.0),
-        NextRecord::CaughtUp | NextRecord::Deleted { .. } | NextRecord::Unreachable => None,
+        NextRecord::CaughtUp | NextRecord::Deleted { .. } | NextRecord::Unreachable | NextRecord::Unauthorized => None,
     };
     let known = |offset: i64| (offset >= 0).then_some(offset);
     json!({

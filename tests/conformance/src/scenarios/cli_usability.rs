@@ -118,6 +118,31 @@ pub(super) fn terminal_profiles_and_bundle(context: &ScenarioContext<'_>) -> Res
     ensure_contains(&shell.stdout("tar -xzOf down.tar.gz")?, &["\"build\"", "\"file\": \"cluster.json\"", "refused"])
 }
 
+/// Tests a user who may only describe a topic and a group, such as a monitoring tool.
+pub(super) fn describe_with_few_permissions(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let plan = context.launch_config_for(BrokerKind::Thalweg)?;
+    let plan = plan.with_config("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
+    let node = plan.with_config("allow.everyone.if.no.acl.found", "true").start(context)?;
+    let cli = Cli::for_node(context, &node)?;
+    let shell = Shell { cli: &cli, dir: context.dir.clone() };
+    shell.stdout(
+        "thalweg topic create open rides -p 1; for t in open rides; do seq 1 5 | thalweg produce $t; done
+         thalweg group reset-offsets g --topic open --topic rides --to 2 --execute
+         thalweg acl allow ANONYMOUS describe --topic rides
+         thalweg acl allow ANONYMOUS cluster-action --whole-cluster",
+    )?;
+    let hidden = serde_json::json!({"topic": "rides", "configs": null, "local_bytes": null});
+    shell.await_json("thalweg topic describe rides -o json", &hidden)?;
+    let described = shell.stdout("thalweg topic describe rides 2>&1")?;
+    ensure_contains(&described, &["5 offsets; ", "without Describe on the cluster", "without DescribeConfigs"])?;
+    let group = parse_json(&shell.stdout("thalweg group describe g -o json")?)?;
+    let (open, rides) = (&group["offsets"][0], &group["offsets"][1]);
+    let is_expected = open["next"]["offset"] == 2 && rides["next"].is_null() && rides["lag"] == 3;
+    ensure(is_expected, || format!("unexpected group: {group}"))?;
+    let others = "thalweg topic list; thalweg group list; thalweg cluster describe; thalweg version";
+    ensure_contains(&shell.stdout(others)?, &["rides"])
+}
+
 fn check_tables_and_colors(shell: &Shell<'_>) -> Result<(), TestError> {
     ensure_contains(&shell.on_terminal(160, "thalweg topic list", "")?, &["\x1b[1mTOPIC\x1b[0m", "\x1b[32monline"])?;
     for (columns, lines) in [(80, 4), (160, 3)] {
@@ -190,6 +215,15 @@ fn check_profiles(shell: &Shell<'_>) -> Result<(), TestError> {
     }
     let failed = shell.expect_error("thalweg version --profile bad --timeout 1s -o json", "127.0.0.1:1")?;
     parse_json(&failed.stdout_text())?;
+    // The invalid trust store shows whether the profile's registry settings are applied.
+    shell.stdout(
+        "thalweg profile create registry -b $THALWEG_BOOTSTRAP --schema-registry https://own.invalid \
+         --set schema.registry.ssl.truststore.location=/absent.pem",
+    )?;
+    let consume = "unset THALWEG_BOOTSTRAP; THALWEG_PROFILE=registry thalweg consume rides --schema-registry";
+    shell.stdout(&format!("{consume} https://other.invalid"))?;
+    shell.expect_error(&format!("{consume} https://own.invalid"), "absent.pem")?;
+    shell.expect_error(&format!("{consume} https://other.invalid --profile registry"), "absent.pem")?;
     shell.stdout("thalweg profile delete bad")?;
     shell.expect_error("thalweg profile show", "no profile is current").map(drop)
 }

@@ -159,7 +159,7 @@ fn next_record_age_seconds(lag: &GroupLag, now: i64) -> Option<f64> {
     match lag.next {
         NextRecord::CaughtUp => Some(0.0),
         NextRecord::Available { timestamp_ms, .. } => Some(now.saturating_sub(timestamp_ms) as f64 / 1000.0),
-        NextRecord::Deleted { .. } | NextRecord::Unreachable => None,
+        NextRecord::Deleted { .. } | NextRecord::Unreachable | NextRecord::Unauthorized => None,
     }
 }
 
@@ -234,6 +234,12 @@ fn row_note(row: &PartitionLagRow) -> Option<String> {
     if lag.next == NextRecord::Unreachable {
         return Some(format!("{topic}-{partition}: the partition has no leader, so the group's lag is unknown"));
     }
+    if lag.next == NextRecord::Unauthorized && lag.log_end < 0 {
+        return Some(format!("{topic}-{partition}: the group's lag is unknown without Describe on the topic"));
+    }
+    if lag.next == NextRecord::Unauthorized && row.seconds.is_none() {
+        return Some(format!("{topic}-{partition}: the time lag is unknown without Read on the topic"));
+    }
     if row.open_txn_offsets > 0 {
         let behind = row.open_txn_offsets;
         return Some(format!("{topic}-{partition}: {behind} more offsets are blocked by an open transaction"));
@@ -267,7 +273,9 @@ fn group_to_json(group: &GroupDescription, rows: &[PartitionLagRow], reason: boo
     let offset = |row: &PartitionLagRow| {
         let next = match row.lag.next {
             NextRecord::Available { offset, timestamp_ms } => json!({"offset": offset, "timestamp_ms": timestamp_ms}),
-            NextRecord::CaughtUp | NextRecord::Deleted { .. } | NextRecord::Unreachable => Value::Null,
+            NextRecord::CaughtUp | NextRecord::Deleted { .. } | NextRecord::Unreachable | NextRecord::Unauthorized => {
+                Value::Null
+            }
         };
         json!({
             "topic": row.topic_partition.0, "partition": row.topic_partition.1, "committed": row.lag.committed, "metadata": row.metadata,

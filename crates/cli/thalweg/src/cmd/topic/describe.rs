@@ -11,6 +11,7 @@ use schema_formats::registry::{RegistryState, SchemaVersion, VersionSelector};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use types::ErrorCode;
 
 /// Window over which rates are computed (ms).
 const RATE_WINDOW_MS: i64 = 60_000;
@@ -59,6 +60,8 @@ struct TopicStatistics<'t> {
     last_minute_start_offsets: BTreeMap<TopicPartition<'t>, i64>,
     /// Size of each replica in bytes, by partition and broker.
     replica_sizes: BTreeMap<(TopicPartition<'t>, i32), i64>,
+    /// Whether `replica_sizes` is incomplete because the user may not describe the cluster.
+    are_sizes_denied: bool,
     /// The replicas that the log cleaner cannot compact because they are corrupt, as (partition, broker ID) pairs.
     uncleanable_replicas: BTreeSet<(TopicPartition<'t>, i32)>,
     /// The number of bytes that each partition has in tiered storage. Only topics with tiered storage enabled have
@@ -107,7 +110,14 @@ impl<'t> TopicStatistics<'t> {
         let nodes: BTreeSet<i32> = partitions.flat_map(|partition| partition.replicas.iter().copied()).collect();
         let alive = client.metadata();
         for node in nodes.into_iter().filter(|node| alive.brokers.contains_key(node)) {
-            let dirs = admin.describe_topic_log_dirs(node, topics).await?;
+            let dirs = match admin.describe_topic_log_dirs(node, topics).await {
+                Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
+                    output::print_warning("sizes are unknown without Describe on the cluster");
+                    stats.are_sizes_denied = true;
+                    break;
+                }
+                dirs => dirs?,
+            };
             for replica in dirs.iter().flat_map(|dir| &dir.replicas).filter(|replica| !replica.is_future) {
                 let Some(topic) = topics.iter().find(|topic| topic.name == replica.topic) else { continue };
                 let tp = (topic.name.as_str(), replica.partition);
@@ -118,6 +128,23 @@ impl<'t> TopicStatistics<'t> {
             }
         }
         Ok(stats)
+    }
+
+    /// Adds a topic's sizes in tiered storage, and returns whether they are known. Reading them needs access to an
+    /// internal topic, which most users do not have.
+    async fn collect_remote(&mut self, admin: &Admin, topic: &'t TopicMetadata) -> bool {
+        match remote::remote_partition_sizes(admin.client(), topic).await {
+            Ok(sizes) => {
+                let size = |at: i32| ((topic.name.as_str(), at), sizes.get(&at).copied().unwrap_or(0));
+                self.remote.extend(topic.partitions.iter().map(|partition| size(partition.partition)));
+                true
+            }
+            Err(failure) => {
+                let (name, reason) = (&topic.name, failure.into_message());
+                output::print_warning(format_args!("the size of {name} in tiered storage is unknown: {reason}"));
+                false
+            }
+        }
     }
 
     fn partition_stats(&self, topic: &'t str, partition: &PartitionMetadata) -> PartitionStatistics {
@@ -164,26 +191,19 @@ pub(super) async fn run(
         RegistryState::default()
     });
     for (number, topic) in topics.iter().enumerate() {
-        let configs = admin.describe_configs(&ConfigResource::Topic(topic.name.clone())).await?;
-        if configs
+        let overrides = config_overrides(admin, &topic.name).await?;
+        let set = overrides.as_deref().unwrap_or_default();
+        let is_tiered = set
             .iter()
-            .any(|entry| entry.name == REMOTE_STORAGE_ENABLE_CONFIG && entry.value.as_deref() == Some("true"))
-        {
-            let sizes = remote::remote_partition_sizes(admin.client(), topic).await?;
-            let partitions = topic.partitions.iter().map(|partition| partition.partition);
-            stats.remote.extend(partitions.map(|at| ((topic.name.as_str(), at), sizes.get(&at).copied().unwrap_or(0))));
-        }
+            .any(|(name, value)| name == REMOTE_STORAGE_ENABLE_CONFIG && value.trim().eq_ignore_ascii_case("true"));
+        let knows_remote = if is_tiered { stats.collect_remote(admin, topic).await } else { overrides.is_some() };
         let [stored, on_disks] = stats.remote_and_local_bytes(&topic.name);
         let [in_store, for_disks] = prices.monthly_cost(stored, on_disks);
-        let set: Vec<(String, String)> = configs
-            .into_iter()
-            .filter(|entry| entry.source.0 == 1)
-            .map(|entry| (entry.name, entry.value.unwrap_or_default()))
-            .collect();
+        let (in_store, for_disks) = (in_store.filter(|_| knows_remote), for_disks.filter(|_| !stats.are_sizes_denied));
         match format {
             OutputFormat::Json => {
-                let mut json = topic_to_json(topic, &set, &stats);
-                json["local_bytes"] = json!(on_disks);
+                let mut json = topic_to_json(topic, overrides.as_deref(), &stats);
+                json["local_bytes"] = json!((!stats.are_sizes_denied).then_some(on_disks));
                 json["monthly_cost"] = json!({"tiered_storage": in_store, "disks": for_disks});
                 let schemas = latest_schemas(&schemas, &topic.name)
                     .map(|(purpose, version)| (purpose, schema_version_json(version)));
@@ -194,7 +214,7 @@ pub(super) async fn run(
                 if number > 0 {
                     output::print_line("")?;
                 }
-                print_topic(topic, &set, &stats)?;
+                print_topic(topic, set, &stats)?;
                 for (cost, location) in [(in_store, "in tiered storage"), (for_disks, "on the disks of all replicas")] {
                     if let Some(cost) = cost {
                         output::print_line(format_args!("costs {cost:.2} per month {location}"))?;
@@ -211,6 +231,20 @@ pub(super) async fn run(
         }
     }
     Ok(())
+}
+
+/// Returns the configs that are set on a topic, or `None` with a warning if the user may not see them.
+async fn config_overrides(admin: &Admin, topic: &str) -> Result<Option<Vec<(String, String)>>, Failure> {
+    match admin.describe_configs(&ConfigResource::Topic(topic.to_owned())).await {
+        Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
+            output::print_warning(format_args!("the configs of {topic} are unknown without DescribeConfigs on it"));
+            Ok(None)
+        }
+        configs => {
+            let set = configs?.into_iter().filter(|entry| entry.source.0 == 1);
+            Ok(Some(set.map(|entry| (entry.name, entry.value.unwrap_or_default())).collect()))
+        }
+    }
 }
 
 /// Returns the latest key and value schemas of a topic, if any.
@@ -230,7 +264,11 @@ fn schema_version_json(version: &SchemaVersion) -> Value {
     json!({"subject": version.subject, "version": version.version, "id": version.id, "type": version.kind.name()})
 }
 
-fn topic_to_json<'t>(topic: &'t TopicMetadata, configs: &[(String, String)], stats: &TopicStatistics<'t>) -> Value {
+fn topic_to_json<'t>(
+    topic: &'t TopicMetadata,
+    configs: Option<&[(String, String)]>,
+    stats: &TopicStatistics<'t>,
+) -> Value {
     let partition = |partition: &PartitionMetadata| {
         let numbers = stats.partition_stats(&topic.name, partition);
         json!({
@@ -242,8 +280,7 @@ fn topic_to_json<'t>(topic: &'t TopicMetadata, configs: &[(String, String)], sta
             "not_compacted": stats.uncleanable_brokers(&topic.name, partition.partition),
         })
     };
-    let configs: serde_json::Map<String, Value> =
-        configs.iter().map(|(name, value)| (name.clone(), Value::String(value.clone()))).collect();
+    let configs = configs.map(|configs| configs.iter().cloned().collect::<BTreeMap<_, _>>());
     json!({
         "topic": topic.name, "id": topic.id.to_string(), "internal": topic.internal, "configs": configs,
         "partitions": topic.partitions.iter().map(partition).collect::<Vec<_>>(),
@@ -268,7 +305,8 @@ fn print_topic<'t>(
     output::print_line(format_summary_line(&numbers))?;
     let [stored, on_disks] = stats.remote_and_local_bytes(&topic.name);
     if stats.remote.keys().any(|(name, _)| *name == topic.name) {
-        let (stored, on_disks) = (format_bytes(stored), format_bytes(on_disks));
+        let on_disks = if stats.are_sizes_denied { "an unknown amount".to_owned() } else { format_bytes(on_disks) };
+        let stored = format_bytes(stored);
         output::print_line(format_args!("{stored} in tiered storage, {on_disks} on the disks of all replicas"))?;
     }
     for (name, value) in configs {
@@ -308,6 +346,10 @@ fn format_summary_line(numbers: &[PartitionStatistics]) -> String {
     let (records, bytes) = (sum(PartitionStatistics::record_count), sum(|numbers| numbers.bytes));
     let per_second =
         numbers.iter().filter_map(PartitionStatistics::records_per_second).fold(0.0, |sum, rate| sum + rate);
+    if numbers.iter().all(|numbers| numbers.bytes.is_none()) {
+        let records = format_thousands(records.unsigned_abs());
+        return format!("{records} offsets; {per_second:.1} records/s in the last minute");
+    }
     let mean = bytes as f64 / records.max(1) as f64;
     format!(
         "{} offsets, {}; {per_second:.1} records/s, about {}/s in the last minute",
@@ -357,6 +399,6 @@ mod tests {
         };
         let totals = format_summary_line(&[known, PartitionStatistics::default(), known]);
         assert_eq!(totals, "2,400 offsets, 234.4 KiB; 20.0 records/s, about 2.0 KiB/s in the last minute");
-        assert_eq!(format_summary_line(&[]), "0 offsets, 0 B; 0.0 records/s, about 0 B/s in the last minute");
+        assert_eq!(format_summary_line(&[]), "0 offsets; 0.0 records/s in the last minute");
     }
 }

@@ -35,14 +35,17 @@ pub enum NextRecord {
     },
     /// The partition has no leader.
     Unreachable,
+    /// The user may not read the topic. If the user may not describe it either, its offsets are unknown too.
+    Unauthorized,
 }
 
-/// Whether a partition is online, has no leader, or has been deleted.
+/// Whether a partition is online, has no leader, has been deleted, or is hidden from the user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PartitionAvailability {
     Online,
     Leaderless,
     Deleted,
+    Hidden,
 }
 
 /// A group's position and lag in one partition.
@@ -70,6 +73,11 @@ impl GroupLag {
         Some((self.log_end - self.committed?.max(self.log_start)).max(0))
     }
 
+    /// Returns the committed offset if the log holds it.
+    fn unread_offset(&self) -> Option<i64> {
+        self.committed.filter(|offset| (self.log_start..self.log_end).contains(offset))
+    }
+
     /// Applies a newly fetched log start offset. If the committed offset is below `log_start`, marks the next record as
     /// deleted.
     fn with_log_start(self, log_start: i64) -> GroupLag {
@@ -82,6 +90,10 @@ impl GroupLag {
     }
 }
 
+fn is_unauthorized(error: &Error) -> bool {
+    error.code() == Some(ErrorCode::TopicAuthorizationFailed)
+}
+
 impl Admin {
     /// Returns a group's lag in each partition, given its committed offsets. In `committed`, use `None` for a partition
     /// that has no committed offset.
@@ -92,11 +104,12 @@ impl Admin {
         &self,
         committed: &BTreeMap<TopicPartition, Option<i64>>,
     ) -> Result<BTreeMap<TopicPartition, GroupLag>, Error> {
-        let (mut known, mut leaderless): (Vec<(&str, i32)>, BTreeSet<&TopicPartition>) = Default::default();
+        let (mut known, mut unavailable) = (Vec::<(&str, i32)>::new(), BTreeMap::new());
         for tp in committed.keys() {
             match self.partition_availability(tp).await? {
                 PartitionAvailability::Online => known.push((&tp.0, tp.1)),
-                PartitionAvailability::Leaderless => drop(leaderless.insert(tp)),
+                PartitionAvailability::Leaderless => _ = unavailable.insert(tp, NextRecord::Unreachable),
+                PartitionAvailability::Hidden => _ = unavailable.insert(tp, NextRecord::Unauthorized),
                 PartitionAvailability::Deleted => {}
             }
         }
@@ -106,13 +119,13 @@ impl Admin {
             let offset_in =
                 |offsets: &BTreeMap<(&str, i32), i64>| offsets.get(&(tp.0.as_str(), tp.1)).copied().unwrap_or(-1);
             let (log_start, log_end) = (offset_in(&starts), offset_in(&ends));
-            let next = if leaderless.contains(tp) { NextRecord::Unreachable } else { NextRecord::CaughtUp };
+            let next = unavailable.get(tp).copied().unwrap_or(NextRecord::CaughtUp);
             let lag = GroupLag { committed: *committed, log_start, log_end, next };
             (tp.clone(), lag.with_log_start(log_start))
         };
         let mut lags: BTreeMap<TopicPartition, GroupLag> = committed.iter().map(lag).collect();
         let within = self.client.options().api_timeout;
-        let read = tokio::time::timeout(within, self.read_next(&mut lags)).await;
+        let read = tokio::time::timeout(within, self.read_next_where_authorized(&mut lags)).await;
         read.unwrap_or_else(|_| {
             let context = "cannot fetch the group's next unread records".to_owned();
             Err(Error::Deadline { context, millis: within.as_millis(), last_error: "no response".to_owned() })
@@ -145,12 +158,35 @@ impl Admin {
             Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
                 Ok(PartitionAvailability::Deleted)
             }
+            Err(error) if is_unauthorized(&error) => Ok(PartitionAvailability::Hidden),
             Err(error) => Err(error),
         }
     }
 
-    /// Fetches the next record of each partition that has lag.
-    async fn read_next(&self, lags: &mut BTreeMap<TopicPartition, GroupLag>) -> Result<(), Error> {
+    /// Fetches the next records of all topics together, or topic by topic if the user may not read some of them.
+    async fn read_next_where_authorized(&self, lags: &mut BTreeMap<TopicPartition, GroupLag>) -> Result<(), Error> {
+        match self.read_next(lags, None).await {
+            Err(error) if is_unauthorized(&error) => {}
+            read => return read,
+        }
+        for topic in lags.keys().map(|(topic, _)| topic.clone()).collect::<BTreeSet<_>>() {
+            match self.read_next(lags, Some(&topic)).await {
+                Err(error) if is_unauthorized(&error) => {
+                    let unread = lags.iter_mut().filter(|(tp, lag)| tp.0 == topic && lag.unread_offset().is_some());
+                    unread.for_each(|(_, lag)| lag.next = NextRecord::Unauthorized);
+                }
+                read => read?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Fetches the next record of each partition that has lag, in `only_topic` or else in all topics.
+    async fn read_next(
+        &self,
+        lags: &mut BTreeMap<TopicPartition, GroupLag>,
+        only_topic: Option<&str>,
+    ) -> Result<(), Error> {
         let options = ConsumerOptions {
             partition_bytes: BATCH_BYTES,
             offset_reset: OffsetResetPolicy::Earliest,
@@ -158,7 +194,7 @@ impl Admin {
         };
         let mut consumer = Consumer::new(self.client.clone(), options);
         for ((topic, partition), lag) in &*lags {
-            if let Some(offset) = lag.committed.filter(|offset| (lag.log_start..lag.log_end).contains(offset)) {
+            if let Some(offset) = lag.unread_offset().filter(|_| only_topic.is_none_or(|only| only == topic)) {
                 consumer.assign(topic, *partition, Start::Offset(offset)).await?;
             }
         }

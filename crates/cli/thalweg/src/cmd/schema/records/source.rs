@@ -44,7 +44,7 @@ enum Registry {
 impl SchemaSource {
     /// Selects the registry, without contacting it.
     pub(super) fn new(args: &RegistryArgs, connection: &ConnectionArgs, client: &Client) -> Result<Self, Failure> {
-        let settings = connection.load_client_config()?;
+        let settings = connection.load_registry_config(args.schema_registry.as_deref())?;
         let config = |name: &str| settings.get(name).map(str::to_owned);
         let registry = match args.schema_registry.as_deref().or_else(|| settings.get("schema.registry.url")) {
             Some(url) => Registry::Http(RegistryClient::new(url, &config).map_err(Failure::msg)?),
