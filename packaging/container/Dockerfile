@@ -10,8 +10,6 @@ USER 10001:10001
 ENV TMPDIR=/var/lib/thalweg
 VOLUME /var/lib/thalweg
 EXPOSE 9092 9404
-# Listening on 0.0.0.0 exposes a port to other machines only if you publish it.
 ENTRYPOINT ["/usr/bin/thalweg"]
-CMD ["server", "--data", "/var/lib/thalweg", "--listen", "0.0.0.0:9092", \
-     "--set", "advertised.listeners=PLAINTEXT://127.0.0.1:9092", "--set", "thalweg.metrics.listen=0.0.0.0:9404", \
-     "--set", "thalweg.insecure.listeners=true"]
+# The node listens on the container's loopback interface until KAFKA_* variables configure its listeners.
+CMD ["server", "--data", "/var/lib/thalweg"]

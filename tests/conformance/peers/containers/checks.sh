@@ -64,7 +64,10 @@ check_tls_secrets() {
 
 check_minimal_image() {
   podman load --quiet --input target/package/thalweg-0.1.0-oci.tar
-  podman run --detach --name minimal --publish 9092:9092 thalweg:0.1.0
+  local open=(--env=KAFKA_LISTENERS=PLAINTEXT://0.0.0.0:9092 --env=KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://127.0.0.1:9092)
+  has_output 'reachable from other machines' timeout 120 podman run --rm "${open[@]}" thalweg:0.1.0
+  podman run --detach --name minimal --publish 9092:9092 "${open[@]}" --env=KAFKA_THALWEG_INSECURE_LISTENERS=true \
+    thalweg:0.1.0
   eventually has_output 'ready 0.0.0.0:9092' podman logs minimal
   client 127.0.0.1:9092 events 1
 }
