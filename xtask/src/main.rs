@@ -4,12 +4,14 @@
 //! - the container images: `containers [--images DIR] [NAME..]`
 //! - comparisons with Apache Kafka: `diff`, `migration`, `bench [CASE..]`
 //! - comparison with PostgreSQL: `sql-diff [--queries N] [--seed S]`
-//! - generated files, packages and downloads: `codegen [--check]`, `book`, `package [--try] [ARCHITECTURE..]`, `peers`
+//! - generated files: `codegen [--check]`, `book`, `console-libraries`
+//! - packages and downloads: `package [--try] [ARCHITECTURE..]`, `peers`
 
 mod bench;
 mod book;
 mod ci;
 mod codegen;
+mod console_libraries;
 mod containers;
 mod external_tools;
 mod fuzz;
@@ -34,6 +36,7 @@ fn main() -> ExitCode {
     let done = match task.as_str() {
         "codegen" => codegen::run(&workspace_root(), rest.iter().any(|arg| arg == "--check")),
         "book" => book::run(&workspace_root()),
+        "console-libraries" => console_libraries::run(&workspace_root()),
         "libraries" => published_crates::check(&steps::StepRunner::new(&workspace_root())),
         "tidy" => tidy::run(&workspace_root(), &rest),
         "test" if repeat_tests::is_requested(&rest) => repeat_tests::run(&workspace_root(), &rest),
@@ -57,7 +60,8 @@ fn main() -> ExitCode {
         "sim" => simulate(&rest),
         "ci" => ci::run(&workspace_root()),
         other => Err(format!(
-            "`{other}` is not a task: try codegen, book, containers, tidy, test, object-stores, libraries, diff, \
+            "`{other}` is not a task: try codegen, book, console-libraries, containers, \
+             tidy, test, object-stores, libraries, diff, \
              sql-diff, migration, engines, kubernetes, crash, soak, peers, sim, bench, fuzz, package or ci"
         )),
     };

@@ -230,15 +230,20 @@ pub fn node_schemas() -> Result<PathBuf, TestError> {
 pub fn browser_script(name: &str) -> Result<PathBuf, TestError> {
     require_binary("node", &["--version"])?;
     let source = manifests_dir().join("console");
-    let files = ["package.json", name].map(|name| source.join(name));
-    let dir = get_or_fill_cache_dir("console", &files[..1], |dir| {
+    let files = [source.join("package.json")];
+    let dir = get_or_fill_cache_dir("console", &files, |dir| {
         require_binary("npm", &["--version"])?;
         std::fs::copy(&files[0], dir.join("package.json")).context("copying package.json")?;
         let mut command = Command::new("npm");
         command.args(["install", "--no-audit", "--no-fund", "--no-package-lock", "--ignore-scripts"]).current_dir(dir);
         skip_on_error(run(&mut command, FETCH_DEADLINE), "the browser driver")
     })?;
-    std::fs::copy(&files[1], dir.join(name)).context(name)?;
+    // Replace the scripts atomically, because another test process may be loading them.
+    let staged = dir.join(format!("staged-{}", std::process::id()));
+    for script in ["browser.mjs", name] {
+        std::fs::copy(source.join(script), &staged).context(script)?;
+        std::fs::rename(&staged, dir.join(script)).context(script)?;
+    }
     Ok(dir.join(name))
 }
 

@@ -10,7 +10,8 @@ use std::path::Path;
 /// bundles.
 const LICENSE_PREFIXES: [&str; 5] = ["LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE"];
 /// Notices for the code that is linked in without being a Cargo dependency.
-const RUNTIME_NOTICES: &str = "packaging/runtime-notices.txt";
+const OTHER_NOTICES: [&str; 2] =
+    ["packaging/runtime-notices.txt", "crates/services/console/assets/vendor/LICENSES.txt"];
 
 /// Returns the notices for `target`: a list of crates with their licenses, then each distinct license text once.
 pub(super) fn render(root: &Path, target: &str) -> Result<String, String> {
@@ -38,8 +39,9 @@ pub(super) fn render(root: &Path, target: &str) -> Result<String, String> {
             crates_by_text.entry(text).or_default().insert(id.clone());
         }
     }
-    let runtime = root.join(RUNTIME_NOTICES);
-    out.push_str(&format!("\n{}", std::fs::read_to_string(&runtime).map_err(path_error(&runtime))?));
+    for path in OTHER_NOTICES.map(|path| root.join(path)) {
+        out.push_str(&format!("\n{}", std::fs::read_to_string(&path).map_err(path_error(&path))?));
+    }
     for (text, crates) in crates_by_text {
         out.push_str(&format!("\n{}\nUsed by {}:\n\n{text}\n", "=".repeat(80), Vec::from_iter(crates).join(", ")));
     }

@@ -28,12 +28,6 @@ impl Body {
         let (sender, receiver) = mpsc::channel(MAX_QUEUED_CHUNKS);
         (sender, Body::Streamed(receiver))
     }
-
-    /// Creates a body from static text.
-    #[must_use]
-    pub fn from_static(text: &'static str) -> Body {
-        Body::Full(Bytes::from_static(text.as_bytes()))
-    }
 }
 
 impl From<String> for Body {

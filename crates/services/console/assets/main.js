@@ -1,44 +1,48 @@
 // Application layout: routing, login, keyboard shortcuts and the stale data warning.
 
-import { ApiError, buildUrl, get, post, remove } from "./ask.js";
-import { access } from "./access.js";
-import { cluster } from "./cluster.js";
-import { h, morph } from "./dom.js";
-import { group } from "./group.js";
-import { groups } from "./groups.js";
-import { overview } from "./overview.js";
-import { sql } from "./sql.js";
-import { topic } from "./topic.js";
-import { topics } from "./topics.js";
-import { time } from "./words.js";
+import { ApiError, buildUrl, get, post, remove } from "./lib/api.js";
+import { h, morph } from "./lib/dom.js";
+import { time } from "./lib/format.js";
+import { badge, button, callout, emptyState, field, icon, loading } from "./lib/ui.js";
 
-const NAV_ITEMS = [
-  ["", "Overview", "o"],
-  ["topics", "Topics", "t"],
-  ["groups", "Groups", "g"],
-  ["sql", "SQL", "s"],
-  ["cluster", "Cluster", "c"],
-  ["access", "Access", "a"],
+/**
+ * The console's sections, in the order of the navigation. `list` loads the page at `/PATH`, and `detail` loads the page
+ * for longer paths. `key` follows `g` in the keyboard shortcut.
+ */
+const SECTIONS = [
+  { path: "", title: "Overview", icon: "LayoutDashboard", key: "o", list: async () => (await import("./pages/overview.js")).overview },
+  { path: "topics", title: "Topics", icon: "Layers", key: "t", list: async () => (await import("./pages/topics.js")).topics, detail: async () => (await import("./pages/topic.js")).topic },
+  { path: "groups", title: "Consumer groups", icon: "Users", key: "g", list: async () => (await import("./pages/groups.js")).groups, detail: async () => (await import("./pages/group.js")).group },
+  { path: "schemas", title: "Schemas", icon: "FileJson", key: "r", list: async () => (await import("./pages/schemas.js")).schemas, detail: async () => (await import("./pages/subject.js")).subject },
+  { path: "sql", title: "SQL", icon: "SquareTerminal", key: "s", list: async () => (await import("./pages/sql.js")).sql, isAvailable: (session) => session?.has_sql },
+  { path: "lineage", title: "Lineage", icon: "Workflow", key: "l", list: async () => (await import("./pages/lineage.js")).lineage },
+  { path: "connect", title: "Connect", icon: "Cable", key: "n", list: async () => (await import("./pages/connect.js")).connect, detail: async () => (await import("./pages/connector.js")).connector },
+  { path: "transactions", title: "Transactions", icon: "ArrowLeftRight", key: "x", list: async () => (await import("./pages/transactions.js")).transactions },
+  { path: "cluster", title: "Cluster", icon: "Server", key: "c", list: async () => (await import("./pages/cluster.js")).cluster },
+  { path: "access", title: "Security", icon: "Shield", key: "a", list: async () => (await import("./pages/access.js")).access },
 ];
-const PAGES = { "": overview, topics, groups, sql, cluster, access };
-const DETAIL_PAGES = { topics: topic, groups: group };
 
+const TOAST_MS = 6000;
 /** A polling job waits this many times as long as its last run took. A page can have two jobs. */
 const BACKOFF_FACTOR = 200;
 const BACKOFF_MAX_MS = 30_000;
 
 const app = document.getElementById("app");
-const state = { session: null, loginMethods: null, login: null, help: false };
+const state = { session: null, loginMethods: null, login: null, help: false, isMenuOpen: false, toast: null };
 let page = null;
 let isRenderScheduled = false;
 
 /** The current page: its URL, the jobs that poll while it is visible, and a way to request a redraw. */
 class Page {
   #abortController = new AbortController();
-  #timers = new Set();
+  /** The timer of each polling job. */
+  #timers = new Map();
   /** Jobs that are currently failing, each with its error message and the time of its last success. */
   #failures = new Map();
   #lastSuccess = new Map();
+  view = () => loading(this);
+  /** Renders the page's open dialog, if any. See `openDialog`. */
+  dialog = null;
 
   constructor(parts, query) {
     this.parts = parts;
@@ -76,10 +80,29 @@ class Page {
       const startedAt = performance.now();
       if (!document.hidden) await this.attempt(job);
       const remaining = Math.min(BACKOFF_MAX_MS, BACKOFF_FACTOR * (performance.now() - startedAt));
-      if (!this.signal.aborted) this.#timers.add(setTimeout(poll, Math.max(millis, remaining)));
+      if (!this.signal.aborted) this.#timers.set(job, setTimeout(poll, Math.max(millis, remaining)));
     };
+    this.#timers.set(job, null);
     // Defer the first run until the page has been constructed.
     queueMicrotask(poll);
+  }
+
+  /** Runs every polling job now, for example after a change. Runs them again soon, as other brokers may trail. */
+  refresh() {
+    const runAll = () => this.signal.aborted || [...this.#timers.keys()].forEach((job) => this.attempt(job));
+    runAll();
+    setTimeout(runAll, 1000);
+  }
+
+  /** Shows a short confirmation, which stays visible after navigation. */
+  toast(message) {
+    clearTimeout(state.toast?.timer);
+    const hide = () => {
+      state.toast = null;
+      draw();
+    };
+    state.toast = { message, timer: setTimeout(hide, TOAST_MS) };
+    draw();
   }
 
   /** Runs a job once and records its error if it fails. */
@@ -102,18 +125,18 @@ class Page {
     go(url);
   }
 
-  /** Stores parameters in the URL, so that the view can be shared. */
-  setQuery(parameters) {
+  /** Stores parameters in the URL, so that the view can be shared. With `replace`, adds no history entry. */
+  setQuery(parameters, { replace = false } = {}) {
     const query = new URLSearchParams();
     for (const [name, value] of Object.entries(parameters)) if (value) query.set(name, value);
     const url = query.size ? `${location.pathname}?${query}` : location.pathname;
-    if (url !== location.pathname + location.search) history.pushState(null, "", url);
+    if (url !== location.pathname + location.search) history[replace ? "replaceState" : "pushState"](null, "", url);
     this.query = query;
   }
 
   dispose() {
     this.#abortController.abort();
-    this.#timers.forEach(clearTimeout);
+    this.#timers.forEach((timer) => clearTimeout(timer));
   }
 }
 
@@ -129,38 +152,56 @@ function draw() {
 
 function frame() {
   const current = page.parts[0] ?? "";
-  const link = ([name, title, key]) => h("a", { href: `/${name}`, "aria-current": name === current ? "page" : null, title: `${title} (g, then ${key})` }, title);
+  const link = (section) => h("a", { href: `/${section.path}`, "aria-current": section.path === current ? "page" : null, title: `${section.title} (g, then ${section.key})` },
+    icon(section.icon), section.title);
+  const toggleMenu = () => {
+    state.isMenuOpen = !state.isMenuOpen;
+    draw();
+  };
   return [
     h("a.skip", { href: "#main" }, "Skip to content"),
-    h("header.side", null,
-      h("a.brand", { href: "/" }, h("img", { src: "/assets/icon.svg", alt: "", width: 22, height: 22 }), "Thalweg"),
-      h("nav", { "aria-label": "Pages" }, NAV_ITEMS.filter(([name]) => name !== "sql" || state.session?.has_sql).map(link)),
+    h("header", { class: state.isMenuOpen ? "side open" : "side" },
+      h("a.brand", { href: "/" }, h("img", { src: "/assets/icon.svg", alt: "", width: 26, height: 26 }), "Thalweg"),
+      button("Menu", { class: "menu", icon: "Menu", iconOnly: true, "aria-expanded": String(state.isMenuOpen), onclick: toggleMenu }),
+      h("nav", { "aria-label": "Pages" }, availableSections().map(link)),
       accountMenu()),
-    h("main", { id: "main", tabindex: -1 }, notice(), page.view()),
+    h("main", { id: "main", tabindex: -1 }, notice(), page.view(), page.dialog?.()),
+    h("div.toasts", { role: "status" }, state.toast && callout("good", state.toast.message)),
     state.help && help(),
   ];
 }
 
+const availableSections = () => SECTIONS.filter((section) => !section.isAvailable || section.isAvailable(state.session));
+
 /** Renders a warning when the displayed data is stale. */
 function notice() {
-  return h("div.notice", { role: "status" }, page.errorMessage && h("p", null,
-    page.since ? `Last updated at ${time(page.since, false)}: ` : "", page.errorMessage));
+  return h("div.notice", { role: "status" },
+    page.errorMessage && callout("warn", page.since ? `Last updated at ${time(page.since, false)}: ` : "", page.errorMessage));
 }
+
+const THEMES = {
+  undefined: { label: "Theme: system", icon: "Monitor", next: "light" },
+  light: { label: "Theme: light", icon: "Sun", next: "dark" },
+  dark: { label: "Theme: dark", icon: "Moon", next: undefined },
+};
 
 function accountMenu() {
   const { session } = state;
-  const theme = document.documentElement.dataset.theme;
-  const next = { undefined: "light", light: "dark", dark: undefined }[theme];
-  const change = () => {
-    setTheme(next);
+  const theme = THEMES[document.documentElement.dataset.theme] ?? THEMES.undefined;
+  const changeTheme = () => {
+    setTheme(theme.next);
     draw();
   };
+  const isAnonymous = session?.user === "User:ANONYMOUS";
+  const action = (label, iconName, onclick) => button(label, { kind: "ghost", icon: iconName, iconOnly: true, onclick });
   return h("div.account", null,
-    session?.read_only && h("span.tag", { title: "The console was started with --console-read-only" }, "read-only"),
-    session && h("span.user", { title: session.user }, session.user.replace(/^User:/, "")),
-    session?.can_log_in && h("button.muted", { type: "button", onclick: session.user === "User:ANONYMOUS" ? () => showLogin(null) : logOut }, session.user === "User:ANONYMOUS" ? "Log in" : "Log out"),
-    h("button.muted", { type: "button", onclick: change, title: "Theme" }, { undefined: "Theme: system", light: "Theme: light", dark: "Theme: dark" }[theme]),
-    h("button.muted.keys", { type: "button", onclick: () => showHelp(true) }, "Shortcuts: ?"));
+    session?.read_only && badge("read-only", null, "The console was started with --console-read-only"),
+    session && h("p.user", { title: session.user }, icon("User"), h("span", null, isAnonymous ? "Anonymous" : session.user.replace(/^User:/, ""))),
+    h("div.actions", null,
+      action(theme.label, theme.icon, changeTheme),
+      action("Keyboard shortcuts", "Keyboard", () => showHelp(true)),
+      session?.can_log_in && (isAnonymous ? action("Log in", "LogIn", () => showLogin(null)) : action("Log out", "LogOut", logOut)),
+      session && h("span.version", null, `v${session.version}`)));
 }
 
 function setTheme(theme) {
@@ -190,13 +231,13 @@ function loginPage() {
     h("p.muted", null, "Log in with your Kafka credentials. Your ACLs determine what you can see and do."),
     state.loginMethods.provider && h("a.button.primary", { href: buildUrl("/api/login", { then: location.pathname + location.search }) }, "Log in with SSO"),
   ];
-  if (!state.loginMethods.password) return h("main.login", { id: "main" }, h("div.form", null, head, h("p.bad", { role: "alert" }, state.login.errorMessage)));
+  if (!state.loginMethods.password) return h("main.login", { id: "main" }, h("div.form", null, head, state.login.errorMessage && callout("bad", state.login.errorMessage)));
   return h("main.login", { id: "main" },
     h("form", { onsubmit: submit }, head,
-      h("label", null, "Username", h("input", { name: "user", autocomplete: "username", required: true, autofocus: true })),
-      h("label", null, "Password", h("input", { name: "password", type: "password", autocomplete: "current-password", required: true })),
-      h("p.bad", { role: "alert" }, state.login.errorMessage),
-      h("button.primary", null, "Log in")));
+      field("Username", h("input", { name: "user", autocomplete: "username", required: true, autofocus: true })),
+      field("Password", h("input", { name: "password", type: "password", autocomplete: "current-password", required: true })),
+      state.login.errorMessage && callout("bad", state.login.errorMessage),
+      button("Log in", { kind: "primary", type: "submit" })));
 }
 
 async function showLogin(errorMessage) {
@@ -212,7 +253,6 @@ async function logOut() {
 
 const SHORTCUTS = [
   ["/", "Focus the search or filter field"],
-  ["g, then o t g s c a", "Go to Overview, Topics, Groups, SQL, Cluster, Access"],
   ["j, k", "Next row, previous row"],
   ["Enter", "Open the selected row"],
   ["Escape", "Close the dialog or panel"],
@@ -222,8 +262,8 @@ const SHORTCUTS = [
 function help() {
   return h("dialog", { "aria-labelledby": "keys", onclose: () => showHelp(false) },
     h("h2", { id: "keys" }, "Keyboard shortcuts"),
-    h("dl.keys", null, SHORTCUTS.map(([key, description]) => h("div", null, h("dt", null, h("kbd", null, key)), h("dd", null, description)))),
-    h("form", { method: "dialog" }, h("button", null, "Close")));
+    h("dl.keys", null, [...SHORTCUTS, ...availableSections().map(({ key, title }) => [`g, then ${key}`, `Go to ${title}`])].map(([key, description]) => h("div", null, h("dt", null, h("kbd", null, key)), h("dd", null, description)))),
+    h("form", { method: "dialog" }, h("div.buttons", null, button("Close", { type: "submit" }))));
 }
 
 function showHelp(isVisible) {
@@ -231,16 +271,24 @@ function showHelp(isVisible) {
   draw();
 }
 
-function open() {
+async function open() {
   page?.dispose();
   const parts = pathSegments(location.pathname);
-  const [section = "", ...remaining] = parts;
-  const createPage = (remaining.length && DETAIL_PAGES[section]) || PAGES[section] || notFound;
-  page = new Page(parts, new URLSearchParams(location.search));
-  const created = createPage(page);
-  page.view = created.view;
-  document.title = `${created.title} · Thalweg`;
+  const section = SECTIONS.find(({ path }) => path === (parts[0] ?? ""));
+  const load = (parts.length > 1 && section?.detail) || section?.list || (async () => notFound);
+  const opened = new Page(parts, new URLSearchParams(location.search));
+  page = opened;
+  state.isMenuOpen = false;
   draw();
+  await opened.attempt(async () => {
+    const createPage = await load().catch(() => {
+      throw new ApiError(0, "cannot load this page from the console server; check that it is running, and reload");
+    });
+    if (page !== opened) return;
+    const { title, view } = createPage(opened);
+    opened.view = view;
+    document.title = `${title} · Thalweg`;
+  });
 }
 
 /** Splits a path into decoded segments. A path that cannot be decoded matches no page. */
@@ -253,7 +301,7 @@ function pathSegments(pathname) {
 }
 
 function notFound() {
-  return { title: "Not found", view: () => [h("h1", null, "Page not found"), h("p", null, h("a", { href: "/" }, "Go to Overview"))] };
+  return { title: "Not found", view: () => [h("h1", null, "Page not found"), emptyState({ icon: "Search", title: "This address does not belong to any page", action: button("Go to Overview", { href: "/" }) })] };
 }
 
 function go(url) {
@@ -288,11 +336,12 @@ document.addEventListener("click", (event) => {
 let isPrefixPending = false;
 document.addEventListener("keydown", (event) => {
   if (event.metaKey || event.ctrlKey || event.altKey || state.login) return;
-  if (event.target.matches("input, textarea, select")) return;
+  // The event path includes the editors inside shadow roots.
+  if (event.composedPath().some((node) => node.matches?.("input, textarea, select, [contenteditable]"))) return;
   const hadPrefix = isPrefixPending;
   isPrefixPending = event.key === "g" && !hadPrefix;
-  const section = hadPrefix && NAV_ITEMS.find(([, , key]) => key === event.key);
-  if (section) return go(`/${section[0]}`);
+  const section = hadPrefix && availableSections().find(({ key }) => key === event.key);
+  if (section) return go(`/${section.path}`);
   if (event.key === "Escape" && !document.querySelector("dialog[open]")) document.querySelector("aside.record .head button")?.click();
   if (event.key === "?") showHelp(true);
   if (event.key === "/") {
@@ -312,6 +361,8 @@ function focusRow(delta) {
 }
 
 addEventListener("popstate", open);
+// Charts are drawn on a canvas, so they do not follow the system theme by themselves.
+matchMedia("(prefers-color-scheme: dark)").addEventListener("change", draw);
 document.addEventListener("visibilitychange", () => document.hidden || page?.update());
 try {
   const theme = localStorage.getItem("theme");

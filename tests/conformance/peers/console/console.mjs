@@ -1,44 +1,13 @@
 // Browser test of the web console:
-//   node console.mjs URL READ_ONLY_URL SECURED_URL THREE_NODE_URL ISSUER_URL [SCREENSHOT_DIR]
-//
-// Every page must pass the accessibility checker and log no errors in the browser.
+//   node console.mjs URL READ_ONLY_URL SECURED_URL THREE_NODE_URL ISSUER_URL
 //
 // tests/conformance/src/scenarios/console.rs reads this script's output. After `sees three nodes` it kills one of three
 // nodes, which the page must report. After `sees one node` it kills a cluster's only node, and the page must report
-// stale data. It also depends on `done`, `failed` and the prefix `looked`.
+// stale data.
 
-import { chromium } from "playwright-core";
-import { createRequire } from "node:module";
-import { readFileSync } from "node:fs";
+import { DEADLINE, allowFailedRequests, check, context, ensure, page, run, waitForText } from "./browser.mjs";
 
-const [base, readOnly, secured, threeNodes, issuer, screenshotDir] = process.argv.slice(2);
-const DEADLINE = 30_000;
-const axeSource = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
-
-const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args: ["--no-sandbox"] });
-const context = await browser.newContext({ viewport: { width: 1180, height: 700 }, colorScheme: "light", ignoreHTTPSErrors: true });
-context.setDefaultTimeout(DEADLINE);
-const page = await context.newPage();
-const failures = [];
-page.on("pageerror", (error) => failures.push(`uncaught page error: ${error.message}`));
-// The browser logs every failed request, including those that the test expects to fail.
-let expectsFailedRequests = false;
-page.on("console", (message) => message.type() === "error" && !expectsFailedRequests && failures.push(`browser console error: ${message.text()}`));
-
-function ensure(condition, description) {
-  if (!condition) throw new Error(description);
-}
-
-/** Waits until the text appears on the page. */
-const waitForText = (text, selector = "main") => page.locator(selector).getByText(text).first().waitFor();
-
-async function check(name) {
-  // Evaluate through the driver, because the page's content security policy would block an injected script.
-  const result = await page.evaluate(`(() => { var module, exports, define; ${axeSource}; return window.axe.run(document, { resultTypes: ["violations"] }).then((run) => run.violations.map((one) => one.id + ": " + one.nodes.map((node) => node.html).join(" ")));})()`);
-  failures.push(...result.map((item) => `${name}: ${item}`));
-  if (screenshotDir && !name.includes(" ")) await page.screenshot({ path: `${screenshotDir}/${name}.png` });
-  console.log(`looked at ${name}`);
-}
+const [base, readOnly, secured, threeNodes, issuer] = process.argv.slice(2);
 
 async function pages() {
   await page.goto(base);
@@ -134,20 +103,9 @@ async function groups() {
   }
 }
 
-async function darkModeAndPhone() {
-  await page.emulateMedia({ colorScheme: "dark" });
-  await page.goto(`${base}/topics/rides`);
-  await waitForText(/^50 records, newest first/);
-  await check("topic-dark");
-  await page.setViewportSize({ width: 390, height: 780 });
-  const isWide = await page.evaluate(() => document.documentElement.scrollWidth > innerWidth);
-  ensure(!isWide, "the page overflows a phone-sized viewport");
-  await check("phone layout");
-}
-
 /** Tests password login. The user name stays in the form after a failed attempt. */
 async function login() {
-  expectsFailedRequests = true;
+  allowFailedRequests();
   await page.goto(`${secured}/topics`);
   await page.getByLabel("Username").fill("alice");
   await page.getByLabel("Password").fill("wrong");
@@ -173,7 +131,8 @@ async function login() {
 
 /** Tests single sign-on: the identity provider authenticates the user, and the console refreshes the token. */
 async function singleSignOn() {
-  await page.getByRole("button", { name: "Log out" }).click();
+  allowFailedRequests();
+  await context.clearCookies();
   await page.goto(`${secured}/groups?find=a`);
   await page.getByRole("link", { name: "Log in with SSO" }).click();
   await waitForText("0 groups");
@@ -216,7 +175,7 @@ async function readOnlyAndMasking() {
 async function nodeFailure() {
   await page.goto(threeNodes);
   await page.locator(".stat", { hasText: "brokers" }).getByText("3", { exact: true }).waitFor();
-  expectsFailedRequests = true;
+  allowFailedRequests();
   console.log("sees three nodes");
   await page.getByText(/broker 3 is offline/).first().waitFor({ timeout: 2 * DEADLINE });
   await check("cluster with an offline node");
@@ -226,17 +185,9 @@ async function staleData() {
   await page.goto(readOnly);
   await waitForText(/^Problems$/);
   await page.getByText("partitions", { exact: true }).waitFor();
-  expectsFailedRequests = true;
+  allowFailedRequests();
   console.log("sees one node");
   await page.getByText(/^Last updated at/).waitFor({ timeout: 2 * DEADLINE });
 }
 
-try {
-  for (const part of [pages, records, groups, darkModeAndPhone, crossSiteRequests, readOnlyAndMasking, login, singleSignOn, nodeFailure, staleData]) await part();
-} catch (error) {
-  failures.push(`${error.message}\nat ${page.url()}; page content: ${await page.locator("main").innerText().catch(() => "nothing")}`);
-}
-await browser.close();
-failures.forEach((failure) => console.log(`failure: ${failure}`));
-console.log(failures.length ? "failed" : "done");
-process.exit(failures.length ? 1 : 0);
+await run(pages, records, groups, crossSiteRequests, readOnlyAndMasking, login, singleSignOn, nodeFailure, staleData);

@@ -1,8 +1,11 @@
-//! Tests the console's pages in Chromium against a real node. `THALWEG_CONSOLE_SCREENSHOTS` sets a directory for the
-//! guide's screenshots.
+//! Tests the console's pages in Chromium against a real node. `tests/conformance/peers/console/browser.mjs` describes
+//! the checks that apply to every page, and how to take screenshots.
+
+mod browser;
 
 use super::cli_commands::thalweg_binary;
-use conformance::error::{ErrorContext, TestError, ensure, fail};
+use browser::Browser;
+use conformance::error::{ErrorContext, TestError, fail};
 use conformance::external_tools;
 use conformance::harness::ScenarioContext;
 use conformance::node::{BrokerKind, LaunchConfig};
@@ -10,10 +13,7 @@ use conformance::process::{CLIENT_DEADLINE, ChildProcess, run};
 use std::fmt::Write;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
-/// The timeout for all pages together.
-const BROWSER_TEST_TIMEOUT: Duration = Duration::from_secs(300);
 const SAMPLE_RECORD_COUNT: usize = 400;
 
 /// Exercises every page as a user would, and checks that it is accessible to screen readers and reports an unreachable
@@ -22,8 +22,7 @@ pub(super) fn pages_work_in_browser(context: &ScenarioContext<'_>) -> Result<(),
     if context.harness.target == BrokerKind::Kafka {
         return Err(TestError::Skipped("Apache Kafka has no console".to_owned()));
     }
-    external_tools::debian_binary("chromium", "--version")?;
-    let (exe, script) = (thalweg_binary(context)?, external_tools::browser_script("console.mjs")?);
+    let exe = thalweg_binary(context)?;
     let (console, standalone) = (super::metrics::reserve_address(context)?, super::metrics::reserve_address(context)?);
     let mut command = Command::new(&exe);
     command.args(["server", "--data", "data", "--listen", "127.0.0.1:0", "--console", &console]);
@@ -43,26 +42,14 @@ pub(super) fn pages_work_in_browser(context: &ScenarioContext<'_>) -> Result<(),
     let several = super::metrics::reserve_address(context)?;
     let mut nodes = start_cluster(context, &exe, &several)?;
 
-    let mut command = Command::new("node");
-    let consoles = [&console, &standalone, &secured, &several].map(|address| format!("http://{address}"));
-    command.arg(script).args(consoles).arg(&issuer);
-    command.args(std::env::var_os("THALWEG_CONSOLE_SCREENSHOTS"));
-    let browser = ChildProcess::start(&mut command, &context.path("browser.log"))?;
-    let reached = |expected: &str| {
-        let line = |line: &str| (line == expected || line == "failed").then(|| line == expected);
-        browser.await_line(BROWSER_TEST_TIMEOUT, line)
-    };
-    if reached("sees three nodes")? {
-        nodes.pop().map_or(Ok(()), ChildProcess::kill)?;
-    }
-    if reached("sees one node")? {
-        node.kill()?;
-    }
-    let end = |line: &str| matches!(line, "done" | "failed").then(|| line == "done");
-    let is_done = browser.await_line(BROWSER_TEST_TIMEOUT, end)?;
-    ensure(is_done, || {
-        browser.output_text().lines().filter(|line| !line.starts_with("looked")).collect::<Vec<_>>().join("\n")
-    })?;
+    let [base, read_only, secured, several] =
+        [&console, &standalone, &secured, &several].map(|address| format!("http://{address}"));
+    let browser = Browser::start(context, "console.mjs", &[&base, &read_only, &secured, &several, &issuer])?;
+    browser.await_line("sees three nodes")?;
+    nodes.pop().map_or(Ok(()), ChildProcess::kill)?;
+    browser.await_line("sees one node")?;
+    node.kill()?;
+    browser.finish()?;
     nodes.into_iter().try_for_each(ChildProcess::kill)?;
     with_users.kill()?;
     provider.kill()?;

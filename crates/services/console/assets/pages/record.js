@@ -1,8 +1,8 @@
 // Record panel: view a record in any format, copy it, edit and produce it, or redrive it if it is a dead letter.
 
-import { get, path, post } from "./ask.js";
-import { h } from "./dom.js";
-import { count, iso, plural, size, time } from "./words.js";
+import { get, path, post } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { count, iso, plural, size, time } from "../lib/format.js";
 
 const bytesOf = (base64) => Uint8Array.from(atob(base64), (character) => character.charCodeAt(0));
 

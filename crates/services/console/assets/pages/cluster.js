@@ -1,9 +1,9 @@
 // Cluster page: health problems, brokers and their disks, controllers, and partition reassignments.
 
-import { get, post } from "./ask.js";
-import { bar } from "./chart.js";
-import { h } from "./dom.js";
-import { count, duration, plural, size } from "./words.js";
+import { get, post } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { bar } from "../lib/ui.js";
+import { count, duration, plural, size } from "../lib/format.js";
 
 const simpleTable = (headings, rows, label) => h("div.scroller.compact", { tabindex: 0, role: "region", "aria-label": label }, h("table.rows", null,
   h("thead", null, h("tr", null, headings.map((title) => h("th", { scope: "col" }, title)))), h("tbody", null, rows)));

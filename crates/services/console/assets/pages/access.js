@@ -1,8 +1,8 @@
 // Access page: ACLs, a permission check, users, the audit log and quotas.
 
-import { get } from "./ask.js";
-import { h, table } from "./dom.js";
-import { plural, time } from "./words.js";
+import { get } from "../lib/api.js";
+import { h, table } from "../lib/dom.js";
+import { plural, time } from "../lib/format.js";
 
 /** Returns all principals that have SCRAM credentials or appear in an ACL. */
 function principals({ users, acls }) {

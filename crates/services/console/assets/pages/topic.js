@@ -1,10 +1,11 @@
 // Topic page: record search and live tail, partitions, consumer groups and configuration.
 
-import { buildUrl, get, lines, path, post, remove } from "./ask.js";
-import { deleteDialog, h, table } from "./dom.js";
+import { buildUrl, get, lines, path, post, remove } from "../lib/api.js";
+import { openDialog } from "../lib/dialog.js";
+import { h, table } from "../lib/dom.js";
 import { recordPanel } from "./record.js";
 import { consumersByTopic } from "./topics.js";
-import { count, duration, iso, plural, size, time, formatLag } from "./words.js";
+import { count, duration, iso, plural, size, time, formatLag } from "../lib/format.js";
 
 const TABS = [["", "Records"], ["partitions", "Partitions"], ["readers", "Consumers"], ["settings", "Configuration"]];
 const TIME_RANGES = [["", "Any time"], ["300", "Last 5 minutes"], ["3600", "Last hour"], ["86400", "Last day"], ["604800", "Last 7 days"], ["between", "Between …"]];
@@ -285,11 +286,20 @@ function settings(page, name) {
     state.all = !event.target.checked;
     page.update();
   };
-  const deleteConfirmation = deleteDialog(page, { what: "topic", name, act: () => remove(path("api", "topics", name)), then: () => page.go("/topics") });
+  const confirmDeletion = () => openDialog(page, {
+    title: `Delete topic ${name}?`,
+    action: "Delete",
+    danger: true,
+    confirmName: name,
+    submit: async () => {
+      await remove(path("api", "topics", name));
+      page.go("/topics");
+      return `Deleted topic ${name}.`;
+    },
+  });
   return () => (state.configs ? [
     h("div.tools", null, h("label.check", null, h("input", { type: "checkbox", checked: !state.all, onchange: toggle }), "Show only non-default configs"),
-      !page.session?.read_only && h("button.muted", { type: "button", onclick: deleteConfirmation.open }, "Delete topic")),
-    deleteConfirmation.view(),
+      !page.session?.read_only && h("button.muted", { type: "button", onclick: confirmDeletion }, "Delete topic")),
     list.view(state.configs.filter((config) => state.all || !config.is_default)),
     state.editing && dialog(state.editing),
   ] : h("p.muted", null, "Loading …"));

@@ -1,8 +1,8 @@
 // Topics page. Offsets are requested only for the visible rows, so 10,000 topics cost no more than 10.
 
-import { get, path, post } from "./ask.js";
-import { h, table } from "./dom.js";
-import { count, plural, rate, size, formatLag } from "./words.js";
+import { get, path, post } from "../lib/api.js";
+import { h, table } from "../lib/dom.js";
+import { count, plural, rate, size, formatLag } from "../lib/format.js";
 
 const OFFSETS_POLL_MS = 2000;
 

@@ -35,7 +35,7 @@ async function request(method, url, { body, signal } = {}) {
 
 export const get = async (url, parameters, signal) => (await request("GET", buildUrl(url, parameters), { signal })).json();
 export const post = async (url, body) => (await request("POST", url, { body })).json();
-export const remove = async (url) => (await request("DELETE", url)).json();
+export const remove = async (url, body) => (await request("DELETE", url, { body })).json();
 
 /** Streams a JSON lines response and calls `onLine` for each line as it arrives. With a `body`, the request is a POST. */
 export async function lines(url, parameters, onLine, signal, body) {

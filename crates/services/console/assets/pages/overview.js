@@ -1,9 +1,9 @@
 // Overview page: cluster statistics, and problems with their suggested actions.
 
-import { get, path } from "./ask.js";
-import { h } from "./dom.js";
+import { get, path } from "../lib/api.js";
+import { h } from "../lib/dom.js";
 import { consumerSummary, consumersByTopic } from "./topics.js";
-import { count, formatLag } from "./words.js";
+import { count, formatLag } from "../lib/format.js";
 
 const SEVERITY_LABELS = { error: "Error", warning: "Warning" };
 

@@ -1,9 +1,9 @@
 // Groups page: all consumer groups with their lag and its trend.
 
-import { get, path } from "./ask.js";
-import { spark } from "./chart.js";
-import { h, table } from "./dom.js";
-import { duration, plural, formatLag } from "./words.js";
+import { get, path } from "../lib/api.js";
+import { spark } from "../lib/chart.js";
+import { h, table } from "../lib/dom.js";
+import { duration, plural, formatLag } from "../lib/format.js";
 
 export function groups(page) {
   const state = { all: null, text: page.query.get("find") ?? "" };

@@ -1,8 +1,8 @@
 // SQL page: runs statements, streams their results and lists running queries.
 
-import { lines } from "./ask.js";
-import { h } from "./dom.js";
-import { plural } from "./words.js";
+import { lines } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { plural } from "../lib/format.js";
 
 export function sql(page) {
   const state = { columns: [], rows: [], warnings: [], message: null, settings: null, errorMessage: null, activeRequest: null, isDone: false };

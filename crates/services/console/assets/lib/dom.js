@@ -11,7 +11,7 @@ const assignedValues = new WeakMap();
 function fill(element, properties, children) {
   for (const [name, value] of Object.entries(properties ?? {})) {
     if (value === null || value === undefined || value === false || name === "value") continue;
-    if (name.startsWith("on") || name === "checked") element[name] = value;
+    if (name.startsWith("on") || name === "checked" || name === "props") element[name] = value;
     else if (name === "style") for (const [key, item] of Object.entries(value)) element.style.setProperty(key, item);
     else element.setAttribute(name, value === true ? "" : value);
   }
@@ -31,7 +31,10 @@ function add(element, children) {
   }
 }
 
-/** Creates an HTML element, for example `h("a.muted", {href}, "text")`. */
+/**
+ * Creates an HTML element, for example `h("a.muted", {href}, "text")`. A custom element gets its data through the
+ * property `props`, and manages its own children.
+ */
 export function h(tag, properties, ...children) {
   const [name, ...classes] = tag.split(".");
   const element = document.createElement(name);
@@ -53,7 +56,7 @@ export function morph(from, to) {
     if (from.data !== to.data) from.data = to.data;
     return;
   }
-  const isPreserved = (name) => name === "style" || (name === "open" && from.nodeName === "DIALOG");
+  const isPreserved = (name) => name === "style" || (name === "open" && ["DIALOG", "DETAILS"].includes(from.nodeName));
   for (const { name } of [...from.attributes]) if (!to.hasAttribute(name) && !isPreserved(name)) from.removeAttribute(name);
   for (const { name, value } of to.attributes) {
     if (!isPreserved(name) && from.getAttribute(name) !== value) from.setAttribute(name, value);
@@ -61,7 +64,8 @@ export function morph(from, to) {
   // The content security policy blocks style attributes, but allows styles set from a script.
   if (from.style.cssText !== to.style.cssText) from.style.cssText = to.style.cssText;
   for (const name of HANDLERS) if (from[name] !== to[name]) from[name] = to[name];
-  children(from, to);
+  if (to.props) from.props = to.props;
+  else children(from, to);
   // A form exposes its fields as properties, so `value` on a form could be a field with that name.
   if (!FIELDS.includes(from.nodeName)) return;
   // Keep the user's input until the view assigns a different value.
@@ -70,7 +74,8 @@ export function morph(from, to) {
     if (from.value !== value) from.value = value;
     assignedValues.set(from, value);
   }
-  if (from.checked !== to.checked) from.checked = to.checked;
+  // A checkbox without a handler keeps the user's choice.
+  if ((to.onchange || to.oninput || to.onclick) && from.checked !== to.checked) from.checked = to.checked;
 }
 
 function children(from, to) {
@@ -94,12 +99,14 @@ function children(from, to) {
   }
 }
 
-const ROW_HEIGHT = 35;
+/** The height of a table row in pixels, as in console.css. */
+const ROW_HEIGHT = 40;
 const OVERSCAN_ROWS = 12;
 
 /**
  * Creates a virtualized table that renders only the visible rows. A column is `{name, render, sortBy?, kind?, width?}`:
- * `render` returns a cell's content, and `sortBy` returns a row's sort key.
+ * `render` returns a cell's content, and `sortBy` returns a row's sort key. `empty` is a message, or a function that
+ * renders one.
  */
 export function table(page, { label, columns, id, sortColumn = 0, descending = false, empty }) {
   const state = { top: 0, height: 900, sortColumn, descending, visibleRows: [] };
@@ -148,32 +155,7 @@ export function table(page, { label, columns, id, sortColumn = 0, descending = f
         h("colgroup", null, columns.map((column) => h("col", { class: column.kind, style: column.width ? { width: column.width } : {} }))),
         h("thead", null, h("tr", { "aria-rowindex": 1 }, columns.map(heading))),
         h("tbody", null, gap(first), state.visibleRows.map(row), gap(sorted.length - last))),
-      sorted.length === 0 && h("p.empty", null, empty ?? "No data."));
+      sorted.length === 0 && (typeof empty === "function" ? empty() : h("p.empty", null, empty ?? "No data.")));
   };
   return { view, visibleRows: () => state.visibleRows };
-}
-
-/** Creates a confirmation dialog in which the user must type the resource's name. `open` shows it; `view` renders it. */
-export function deleteDialog(page, { what, name, act, then }) {
-  let state = null;
-  const set = (next) => {
-    state = next;
-    page.update();
-  };
-  const submit = async (event) => {
-    event.preventDefault();
-    if (new FormData(event.target).get("name") !== name) return set({ errorMessage: `The name does not match the ${what} name.` });
-    try {
-      await act();
-      then();
-    } catch (error) {
-      set({ errorMessage: error.message });
-    }
-  };
-  const view = () => state && h("dialog", { "aria-labelledby": "delete", onclose: () => set(null) },
-    h("form", { onsubmit: submit }, h("h2", { id: "delete" }, `Delete ${what} ${name}?`),
-      h("label", null, "This cannot be undone. Type the name to confirm.", h("input", { name: "name", autocomplete: "off", autofocus: true })),
-      h("p.bad", { role: "alert" }, state.errorMessage),
-      h("div.buttons", null, h("button.danger", null, "Delete"), h("button", { type: "button", onclick: () => set(null) }, "Cancel"))));
-  return { open: () => set({}), view };
 }

@@ -1,9 +1,10 @@
 // Consumer group page: lag, members, rebalance history and offset reset.
 
-import { get, path, post, remove } from "./ask.js";
-import { chart } from "./chart.js";
-import { deleteDialog, h, table } from "./dom.js";
-import { count, duration, plural, time, formatLag } from "./words.js";
+import { get, path, post, remove } from "../lib/api.js";
+import { DURATION_STEPS, chart } from "../lib/chart.js";
+import { openDialog } from "../lib/dialog.js";
+import { h, table } from "../lib/dom.js";
+import { count, duration, plural, time, formatLag } from "../lib/format.js";
 
 /** Labels for the partition states that the server reports. */
 const STATE_LABELS = {
@@ -49,12 +50,22 @@ export function group(page) {
       { name: "Consumer", kind: "wide", render: (item) => item.member && h("span.muted", { title: item.member }, clientOf(state.group, item.member)) },
     ],
   });
-  const deleteConfirmation = deleteDialog(page, { what: "group", name, act: () => remove(path("api", "groups", name)), then: () => page.go("/groups") });
+  const confirmDeletion = () => openDialog(page, {
+    title: `Delete group ${name}?`,
+    action: "Delete",
+    danger: true,
+    confirmName: name,
+    submit: async () => {
+      await remove(path("api", "groups", name));
+      page.go("/groups");
+      return `Deleted group ${name}.`;
+    },
+  });
   const view = () => {
     const { group: data } = state;
     const head = h("div.head", null, h("h1", null, name), data && h("span.muted", null, `${data.type} group, ${data.state}, ${plural(data.members.length, "member")}`),
       data && !page.session?.read_only && h("button", { type: "button", onclick: openResetDialog }, "Reset offsets"),
-      data?.members.length === 0 && !page.session?.read_only && h("button", { type: "button", onclick: deleteConfirmation.open }, "Delete"));
+      data?.members.length === 0 && !page.session?.read_only && h("button", { type: "button", onclick: confirmDeletion }, "Delete"));
     if (!data) return [head, h("p.muted", null, page.errorMessage ? "No data available." : "Loading …")];
     return [head,
       state.statusMessage && h("p.success", { role: "status" }, state.statusMessage, state.undo && h("button.muted", { type: "button", onclick: undoReset }, "Undo")),
@@ -62,7 +73,7 @@ export function group(page) {
       h("h2", null, "Partitions"), list.view(data.lag.partitions),
       h("h2", null, "Members"), members(data.members),
       h("h2", null, "Rebalances"), rebalances(data.rebalances),
-      state.reset && resetDialog(), deleteConfirmation.view()];
+      state.reset && resetDialog()];
   };
 
   /** Opens the reset dialog with a preview of the most common reset: back one hour on all topics. */
@@ -149,7 +160,7 @@ function lagSummary(lag) {
 
 function history(lag) {
   const topicSeries = lag.history.filter((item) => item.partition === null);
-  return topicSeries.map((item) => h("div", { "data-key": item.topic }, chart({ ...item, values: item.seconds }, { label: `${item.topic}: time lag`, format: duration })));
+  return topicSeries.map((item) => h("div", { "data-key": item.topic }, chart({ title: `${item.topic}: time lag`, times: item.seconds.map((_, index) => item.from_ms + index * item.step_ms), series: [{ label: "Time lag", values: item.seconds }], format: duration, steps: DURATION_STEPS })));
 }
 
 function members(all) {
