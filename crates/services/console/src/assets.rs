@@ -38,6 +38,7 @@ const ASSETS: &[Asset] = assets! {
     "pages/record.js",
     "pages/sql.js",
     "pages/topic.js",
+    "pages/topic-records.js",
     "pages/topics.js",
     "vendor/LICENSES.txt",
     "vendor/codemirror.js",
