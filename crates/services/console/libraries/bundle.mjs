@@ -8,7 +8,7 @@ const OUT = "../assets/vendor";
 
 /** The Lucide icons that the console uses. */
 const ICONS = `Activity ArrowDown ArrowLeftRight ArrowRight ArrowUp BookOpen Braces Cable Check ChevronDown ChevronLeft ChevronRight
-  CircleAlert CircleCheck Clock Cloud Columns3 Copy Database Download Eye FileJson Gauge GitCompare HardDrive History Inbox Info
+  CircleAlert CircleCheck Clock Cloud Columns3 Copy Crosshair Database Download Eye FileJson Gauge GitCompare HardDrive History Inbox Info
   KeyRound Keyboard Layers LayoutDashboard Lock LogIn LogOut Menu Monitor Moon Pause Pencil Play Plus RefreshCw RotateCcw Scale
   ScrollText Search Send Server Settings Shield Square SquareTerminal Sun Table2 Trash2 TriangleAlert Undo2 User Users Waves Workflow X`.split(/\s+/);
 
@@ -17,13 +17,14 @@ const BUNDLES = {
   "uplot.js": `export { default } from "uplot";`,
   "uplot.css": `@import "uplot/dist/uPlot.min.css";`,
   "icons.js": `export { ${ICONS} } from "lucide";`,
+  "dagre.js": `export { Graph, layout } from "@dagrejs/dagre";`,
   "codemirror.js": `
-    export { acceptCompletion, autocompletion, closeBrackets, completeFromList } from "@codemirror/autocomplete";
+    export { acceptCompletion, autocompletion, closeBrackets, closeBracketsKeymap } from "@codemirror/autocomplete";
     export { defaultKeymap, history, historyKeymap } from "@codemirror/commands";
-    export { PostgreSQL, SQLDialect, sql } from "@codemirror/lang-sql";
+    export { SQLDialect } from "@codemirror/lang-sql";
     export { HighlightStyle, bracketMatching, syntaxHighlighting } from "@codemirror/language";
-    export { Compartment, EditorState, Prec } from "@codemirror/state";
-    export { EditorView, keymap, lineNumbers, placeholder } from "@codemirror/view";
+    export { EditorState, StateEffect, StateField } from "@codemirror/state";
+    export { Decoration, EditorView, keymap, lineNumbers, placeholder } from "@codemirror/view";
     export { tags } from "@lezer/highlight";`,
 };
 

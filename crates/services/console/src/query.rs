@@ -18,11 +18,6 @@ impl Query {
         self.0.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 
-    /// Returns all values of a repeated parameter.
-    pub(crate) fn get_all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
-        self.0.iter().filter(move |(known, _)| known == name).map(|(_, value)| value.as_str())
-    }
-
     /// Parses a parameter with `FromStr`.
     pub(crate) fn get_parsed<T: FromStr>(&self, name: &str) -> Result<Option<T>, HttpError> {
         let invalid = |value: &str| HttpError::bad_request(format!("invalid value `{value}` for `{name}`"));
@@ -50,9 +45,9 @@ mod tests {
 
     #[test]
     fn query_parameter_names_and_values_are_percent_decoded() {
-        let query = Query::parse("where=value.a+%3E+1%2B1&topic=a&topic=b%26c&empty=&n=7&live=false&x");
+        let query = Query::parse("where=value.a+%3E+1%2B1&topic=b%26c&empty=&n=7&live=false&x");
         assert_eq!(query.get("where"), Some("value.a > 1+1"));
-        assert_eq!(query.get_all("topic").collect::<Vec<_>>(), ["a", "b&c"]);
+        assert_eq!(query.get("topic"), Some("b&c"));
         assert_eq!(
             (query.get("empty"), query.get_parsed::<i64>("n").expect("the number should parse")),
             (None, Some(7))

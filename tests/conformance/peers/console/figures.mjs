@@ -16,12 +16,15 @@ const TOPICS = 10_000;
 const GROUPS = 1_000;
 const RECORDS = Number(process.env.RECORDS ?? 20_000_000);
 const SECONDS = Number(process.env.SECONDS ?? 60);
+/** Number of page loads per median. */
+const ROUNDS = Number(process.env.ROUNDS ?? 9);
 const TICK_MS = 10;
 /** Number of samples per p99. Individual samples vary by a factor of 5 on a shared host. */
 const SAMPLES = 21;
 
 const directory = mkdtempSync(join(tmpdir(), "thalweg-console-"));
 const rows = [];
+const children = [];
 const report = (metric, measured, limit) => {
   rows.push([metric, measured, limit]);
   console.error(`${metric}: ${measured} (${limit})`);
@@ -41,6 +44,7 @@ const freePort = () => new Promise((done) => {
 async function start(name, requestedPort) {
   const [port, web] = [await freePort(), requestedPort ?? await freePort()];
   const child = spawn(binary, ["server", "--data", join(directory, name), "--listen", `127.0.0.1:${port}`, "--console", `127.0.0.1:${web}`], { stdio: ["ignore", "pipe", "ignore"] });
+  children.push(child);
   const ready = await new Promise((done, failed) => {
     child.stdout.on("data", (text) => String(text).includes("ready") && done(performance.now()));
     child.on("exit", (code) => failed(new Error(`the node exited with code ${code}`)));
@@ -228,32 +232,76 @@ async function producerLatency() {
   await node.stop();
 }
 
-async function withTopics(name) {
+async function withTopics(name, topics = TOPICS) {
   const node = await start(name);
-  const names = Array.from({ length: TOPICS - 10 }, (_, index) => `orders-${index}`);
+  const names = Array.from({ length: topics - 10 }, (_, index) => `orders-${index}`);
   for (let index = 0; index < names.length; index += 1000) thalweg(node, "topic", "create", ...names.slice(index, index + 1000), "--partitions", "1");
   return node;
 }
 
-async function topicList(browser) {
-  const node = await withTopics("list");
-  const page = await browser.newPage();
-  const times = [];
-  for (let round = 0; round < 7; round += 1) {
-    await page.goto(node.base);
-    await page.locator(".stat").first().waitFor();
-    await sleep(500);
-    times.push(await page.evaluate(() => new Promise((done) => {
-      const startedAt = performance.now();
-      const checkRows = () => document.querySelector("main tbody tr[data-key]") && requestAnimationFrame(() => (observer.disconnect(), done(performance.now() - startedAt)));
-      const observer = new MutationObserver(checkRows);
-      observer.observe(document.body, { childList: true, subtree: true });
-      document.querySelector("nav a[href='/topics']").click();
+/** Starts a node with `topics` topics and `groups` groups. Ten topics have records, and each group lags in one of them. */
+async function listCluster(topics, groups) {
+  const node = await withTopics(`list-${topics}`, topics);
+  const read = Array.from({ length: 10 }, (_, index) => `read-${index}`);
+  thalweg(node, "topic", "create", ...read, "--partitions", "1");
+  for (const topic of read) thalweg(node, "bench", "produce", topic, "-n", "1000", "--size", "100");
+  for (let group = 0; group < groups; group += 1) {
+    await post(node, `/api/groups/group-${group}/offsets`, { offsets: [{ topic: read[group % 10], partition: 0, to: group }] });
+  }
+  return node;
+}
+
+/** Waits until the coordinator has measured the lag of every group, which it does once a minute. */
+async function awaitLagSamples(node) {
+  for (let attempt = 0; attempt < 60; attempt += 1) {
+    const { groups } = await (await fetch(`${node.base}/api/groups`)).json();
+    if (groups.every((group) => group.lag?.at_ms)) return;
+    await sleep(5000);
+  }
+  throw new Error("the node has not measured the lag of all groups");
+}
+
+/** Returns the milliseconds from navigation to the frame in which a list has 50 rows, which arrive with their values. */
+async function listLoad(page, url) {
+  await page.goto(url, { waitUntil: "commit" });
+  const ms = await page.evaluate(() => window.listLoaded);
+  // Leave the page, and let the node finish the requests that the page has started.
+  await page.goto(new URL("/assets/icon.svg", url).href);
+  await fetch(new URL("/api/topic-list", url));
+  return ms;
+}
+
+/** Compares the load times of the lists in a small and a large cluster, alternating between the two. */
+async function lists(browser) {
+  const nodes = [await listCluster(100, 100), await listCluster(TOPICS, GROUPS)];
+  for (const node of nodes) await awaitLagSamples(node);
+  const pages = [await browser.newPage(), await browser.newPage()];
+  for (const page of pages) {
+    await page.addInitScript(() => (window.listLoaded = new Promise((done) => {
+      const check = () => document.querySelectorAll("main tbody tr").length === 50 && requestAnimationFrame(() => done(performance.now()));
+      new MutationObserver(check).observe(document, { childList: true, subtree: true });
     })));
   }
-  report("time from click to the rendered list of 10,000 topics", `${median(times).toFixed(0)} ms`, "200 ms");
-  await page.close();
-  await node.stop();
+  // Any change by the user, such as this commit, discards the user's snapshots.
+  const discardSnapshots = (node) => post(node, "/api/groups/group-0/offsets", { offsets: [{ topic: "read-0", partition: 0, to: 0 }] });
+  const cases = [["topics", true], ["topics?sort=size", true], ["groups", true], ["topics", false], ["groups", false]];
+  for (const [path, hasSnapshot] of cases) {
+    const times = [[], []];
+    // The first round fills the browser's cache, and is not counted.
+    for (let round = 0; round <= ROUNDS; round += 1) {
+      for (const [index, node] of nodes.entries()) {
+        if (!hasSnapshot) await discardSnapshots(node);
+        await sleep(1000);
+        const ms = await listLoad(pages[index], `${node.base}/${path}`);
+        if (round) times[index].push(ms);
+      }
+    }
+    const [small, large] = times.map(median);
+    const metric = `load time of /${path} ${hasSnapshot ? "with" : "without"} a snapshot, 10,000 topics and 1,000 groups relative to 100 of each`;
+    report(metric, `${(large / small).toFixed(2)} (${large.toFixed(0)} and ${small.toFixed(0)} ms)`, "at most 2");
+  }
+  for (const page of pages) await page.close();
+  for (const node of nodes) await node.stop();
 }
 
 async function many(browser) {
@@ -282,11 +330,12 @@ async function many(browser) {
 }
 
 const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args: ["--no-sandbox"] });
-const parts = { page: firstPage, memory, list: topicList, search: searches, beside: producerLatency, many };
+const parts = { page: firstPage, memory, list: lists, search: searches, beside: producerLatency, many };
 try {
   for (const [name, part] of Object.entries(parts)) if (!selectedParts.length || selectedParts.includes(name)) await part(browser);
 } finally {
   await browser.close();
-  rmSync(directory, { recursive: true, force: true });
+  children.forEach((child) => child.kill("SIGKILL"));
+  rmSync(directory, { recursive: true, force: true, maxRetries: 5 });
 }
 console.log(["| metric | measured | limit |", "|---|---|---|", ...rows.map((row) => `| ${row.join(" | ")} |`)].join("\n"));

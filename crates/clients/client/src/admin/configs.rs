@@ -144,6 +144,42 @@ impl Admin {
         self.client.with_retries_unless(&context, attempt, unknown).await
     }
 
+    /// Returns the value of the config `key` for each of `topics`, using one request. Omits topics that do not exist or
+    /// whose configs the user is not authorized to describe.
+    ///
+    /// # Errors
+    /// Fails if no broker responds, or if the broker reports any other error for a topic.
+    pub async fn describe_topic_config(&self, topics: &[&str], key: &str) -> Result<BTreeMap<String, String>, Error> {
+        use types::ErrorCode::{TopicAuthorizationFailed, UnknownTopicOrPartition};
+        let Some(first) = topics.first().map(|name| ConfigResource::Topic((*name).to_owned())) else {
+            return Ok(BTreeMap::new());
+        };
+        let (resource_type, _) = first.type_and_name();
+        let resources = topics.iter().map(|name| DescribeConfigsResource {
+            resource_type,
+            resource_name: Cow::Borrowed(*name),
+            configuration_keys: Some(vec![Cow::Borrowed(key)]),
+            ..DescribeConfigsResource::default()
+        });
+        let request = DescribeConfigsRequest { resources: resources.collect(), ..DescribeConfigsRequest::default() };
+        let context = format!("cannot describe the topic config {key}");
+        let attempt = async || {
+            let frame = self.client.send(&self.config_channel(&first).await?, &request).await?;
+            let mut values = BTreeMap::new();
+            for result in frame.decode()?.results {
+                if [TopicAuthorizationFailed.code(), UnknownTopicOrPartition.code()].contains(&result.error_code) {
+                    continue;
+                }
+                Error::check_error_code(&*context, result.error_code, result.error_message.as_deref())?;
+                if let Some(value) = result.configs.into_iter().find(|one| one.name == key).and_then(|one| one.value) {
+                    values.insert(result.resource_name.into_owned(), value.into_owned());
+                }
+            }
+            Ok(values)
+        };
+        self.client.with_retries(&context, attempt).await
+    }
+
     /// Returns the configs of a controller-only node, sorted by name. Connects directly to its controller listener
     /// (KIP-919).
     ///

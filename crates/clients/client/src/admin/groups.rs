@@ -122,7 +122,7 @@ impl Admin {
             (false, true) => STATE_FILTER_MIN_VERSION,
             (true, true) => 0,
         };
-        let brokers: Vec<i32> = self.client.refresh_all().await?.brokers.keys().copied().collect();
+        let brokers: Vec<i32> = self.client.refresh_topics(&[]).await?.brokers.keys().copied().collect();
         let mut groups = BTreeMap::new();
         for node in brokers {
             let context = format!("cannot list the groups of broker {node}");

@@ -17,7 +17,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 pub const STORE_QUERIES_SUFFIX: &str = "-store-queries";
 
 /// The name suffixes of an application's internal topics, in both Thalweg's streams library and Kafka Streams.
-const INTERNAL_TOPIC_SUFFIXES: [&str; 5] = [
+pub const INTERNAL_TOPIC_SUFFIXES: [&str; 5] = [
     "-changelog",
     "-repartition",
     "-subscription-registration-topic",

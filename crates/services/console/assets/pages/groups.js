@@ -1,42 +1,61 @@
-// Groups page: all consumer groups with their lag and its trend.
+// Consumer groups page: all groups with their state, lag and its trend.
 
-import { get, path } from "../lib/api.js";
+import { path } from "../lib/api.js";
 import { spark } from "../lib/chart.js";
-import { h, table } from "../lib/dom.js";
-import { duration, plural, formatLag } from "../lib/format.js";
+import { h } from "../lib/dom.js";
+import { UNKNOWN, count, duration, formatLag } from "../lib/format.js";
+import { lagBadge, stateBadge } from "../lib/lag.js";
+import { badge, button, emptyState, pageHeader, stats } from "../lib/ui.js";
+import { pagedList } from "./paged-list.js";
+
+const COLUMNS = [
+  { name: "Group", sort: "name", render: groupName },
+  { name: "Type", sort: "type", kind: "wide", width: "6.5rem", render: (group) => group.type || UNKNOWN },
+  { name: "State", sort: "state", kind: "wide", width: "9rem", render: (group) => (group.state ? stateBadge(group.state) : UNKNOWN) },
+  { name: "Members", sort: "members", kind: "number wide", width: "6.75rem", render: (group) => count(group.members) },
+  { name: "Lag", sort: "lag", kind: "number", width: "8rem", render: (group) => formatLag(group.lag) },
+  { name: "Time lag", sort: "time_lag", kind: "number", width: "7.5rem", render: (group) => duration(group.lag?.seconds) },
+  { name: "Trend", sort: "trend", kind: "wide", width: "17rem", worstFirst: true, render: trend },
+];
 
 export function groups(page) {
-  const state = { all: null, text: page.query.get("find") ?? "" };
-  page.every(5000, async () => {
-    state.all = (await get("/api/groups", {}, page.signal)).groups;
-  });
-  const list = table(page, {
-    label: "Groups",
+  const list = pagedList(page, {
+    url: "/api/group-list",
+    label: "Consumer groups",
+    noun: "group",
     id: (group) => group.id,
-    sortColumn: 1,
-    descending: true,
-    empty: "No matching groups.",
-    columns: [
-      { name: "Group", sortBy: (group) => group.id, render: (group) => [h("a.row", { href: path("groups", group.id) }, group.id), group.type && group.type !== "classic" && h("span.tag", null, group.type)] },
-      { name: "Lag", kind: "number", width: "8rem", sortBy: (group) => group.lag?.records, render: (group) => formatLag(group.lag) },
-      { name: "Time lag", kind: "number", width: "8rem", sortBy: (group) => group.lag?.seconds, render: (group) => duration(group.lag?.seconds) },
-      { name: "Last hour", kind: "wide", width: "8rem", render: (group) => spark(group.lag?.recent?.records, "Lag over the last hour") },
-      { name: "Trend", kind: "wide", render: (group) => h("span", { class: group.lag?.trend?.state === "falling_behind" ? "warn" : "muted" }, group.lag?.trend?.state === "unknown" ? "" : group.lag?.trend?.text ?? "") },
-      { name: "State", kind: "wide", width: "8rem", sortBy: (group) => group.state, render: (group) => group.state },
-    ],
+    columns: COLUMNS,
+    defaultSort: "lag",
+    summary,
+    empty: () => emptyState({
+      icon: "Users",
+      title: "No consumer groups",
+      text: "A group appears here when a consumer joins it or commits offsets, if you are allowed to describe it.",
+      action: button("Browse topics", { icon: "Layers", href: "/topics" }),
+    }),
   });
-  const onFilterInput = (event) => {
-    state.text = event.target.value;
-    history.replaceState(null, "", state.text ? `/groups?find=${encodeURIComponent(state.text)}` : "/groups");
-    page.update();
-  };
-  const view = () => {
-    const rows = (state.all ?? []).filter((group) => group.id.toLowerCase().includes(state.text.toLowerCase()));
-    return [
-      h("div.head", null, h("h1", null, "Groups"), h("span.muted", null, state.all ? plural(rows.length, "group") : "")),
-      h("div.tools", null, h("input", { type: "search", "aria-label": "Filter groups by name", placeholder: "Filter by name", value: state.text, oninput: onFilterInput })),
-      state.all ? list.view(rows) : h("p.muted", null, page.errorMessage ? "No data available." : "Loading …"),
-    ];
-  };
-  return { title: "Groups", view };
+  const header = () => pageHeader({ title: "Consumer groups", actions: button("View lineage", { icon: "Workflow", href: "/lineage" }) });
+  return { title: "Consumer groups", view: () => [header(), list()] };
+}
+
+function summary(totals) {
+  const needsHistory = "needs lag history from the brokers";
+  const trendStat = (label, value, tone) => (value || totals.with_trend || !totals.groups
+    ? { label, value: count(value), tone: value ? tone : null }
+    : { label, value: UNKNOWN, hint: needsHistory });
+  return stats([
+    { label: "Groups", value: count(totals.groups), hint: `${count(totals.active)} with members` },
+    { label: "Total lag", value: formatLag(totals), hint: "records" },
+    { label: "Highest time lag", value: duration(totals.seconds) },
+    trendStat("Slow or far behind", totals.behind, "warn"),
+    trendStat("Stalled", totals.stalled, "bad"),
+  ]);
+}
+
+function groupName({ id, is_internal }) {
+  return [h("a.row", { href: path("groups", id), title: id }, id), is_internal && badge("internal")];
+}
+
+function trend({ lag }) {
+  return h("span.trend", null, lagBadge(lag) ?? h("span.muted", null, UNKNOWN), spark(lag?.recent?.records, "Lag over the last hour"));
 }

@@ -1,135 +1,101 @@
-// Topics page. Offsets are requested only for the visible rows, so 10,000 topics cost no more than 10.
+// Topics page: all topics with their size, throughput, consumers and health.
 
-import { get, path, post } from "../lib/api.js";
-import { h, table } from "../lib/dom.js";
-import { count, plural, rate, size, formatLag } from "../lib/format.js";
+import { path, post } from "../lib/api.js";
+import { openDialog } from "../lib/dialog.js";
+import { h } from "../lib/dom.js";
+import { UNKNOWN, count, formatLag, plural, rate, size } from "../lib/format.js";
+import { badge, button, emptyState, field, pageHeader, select, stats } from "../lib/ui.js";
+import { pagedList } from "./paged-list.js";
 
-const OFFSETS_POLL_MS = 2000;
-
-const asTopic = ([name, partitions, replicas, internal, underReplicated, offline]) => ({ name, partitions, replicas, internal, underReplicated, offline });
+const COLUMNS = [
+  { name: "Topic", sort: "name", render: topicName },
+  { name: "Partitions", sort: "partitions", kind: "number wide", width: "6.75rem", render: (topic) => count(topic.partitions) },
+  { name: "Replicas", sort: "replicas", kind: "number wide", width: "6.25rem", render: (topic) => count(topic.replicas) },
+  { name: "Cleanup policy", sort: "cleanup_policy", kind: "wide", width: "9rem", render: (topic) => topic.cleanup_policy ?? UNKNOWN },
+  { name: "Size", sort: "size", kind: "number", width: "6rem", render: (topic) => size(topic.size) },
+  { name: "Records in", sort: "records_in", kind: "number wide", width: "7.75rem", render: (topic) => rate(topic.records_in) },
+  { name: "Consumers", sort: "consumers", kind: "wide", width: "20%", worstFirst: true, render: consumers },
+  { name: "Health", sort: "health", width: "10rem", worstFirst: true, render: healthBadge },
+];
 
 export function topics(page) {
-  const state = { all: null, sizes: null, sizesUpdatedAt: 0, first: null, throughput: new Map(), consumersByTopic: new Map(), text: page.query.get("find") ?? "", internal: page.query.has("internal"), createForm: null };
-  page.every(10000, async () => {
-    const { topics: rows } = await get("/api/topics", {}, page.signal);
-    state.all = rows.map(asTopic);
-    page.update();
-    state.sizes = (await get("/api/sizes", {}, page.signal)).topics;
-    state.sizesUpdatedAt = Date.now();
-    state.first ??= { sampledAt: state.sizesUpdatedAt, sizes: state.sizes };
-    page.update();
-    const { groups } = await get("/api/groups", {}, page.signal);
-    state.consumersByTopic = consumersByTopic(groups);
-  });
-  async function loadOffsets() {
-    const names = list.visibleRows().map((topic) => topic.name);
-    if (!names.length) return;
-    const response = await get("/api/record-counts", { topic: names }, page.signal);
-    const now = performance.now();
-    for (const [name, offsets] of Object.entries(response.topics)) {
-      const last = state.throughput.get(name);
-      const recordsPerSecond = last && offsets ? ((offsets.end - last.end) * 1000) / (now - last.sampledAt) : null;
-      state.throughput.set(name, offsets && { end: offsets.end, sampledAt: now, recordsPerSecond });
-    }
-  }
-  page.every(OFFSETS_POLL_MS, loadOffsets);
-
-  /** Returns a topic's growth in bytes per hour, measured since the page was opened. */
-  const growth = ({ name }) => {
-    const { sizes, sizesUpdatedAt, first } = state;
-    if (!first || sizesUpdatedAt === first.sampledAt || !sizes[name]) return null;
-    return ((sizes[name][0] - (first.sizes[name]?.[0] ?? 0)) * 3_600_000) / (sizesUpdatedAt - first.sampledAt);
-  };
-  const formatGrowth = (bytes) => (bytes ? `${bytes < 0 ? "−" : "+"}${size(Math.abs(bytes))}/h` : bytes === 0 ? "0" : size(null));
-  const healthTag = (topic) => topic.offline ? h("span.tag.bad", null, `${plural(topic.offline, "partition")} offline`)
-    : topic.underReplicated ? h("span.tag.warn", null, `${plural(topic.underReplicated, "partition")} under-replicated`) : null;
-  const list = table(page, {
+  const create = (kind) => !page.session.read_only && button("Create topic", { kind, icon: "Plus", onclick: () => openCreateDialog(page) });
+  const list = pagedList(page, {
+    url: "/api/topic-list",
     label: "Topics",
+    noun: "topic",
     id: (topic) => topic.name,
-    empty: "No matching topics.",
-    columns: [
-      { name: "Topic", sortBy: (topic) => topic.name, render: (topic) => [h("a.row", { href: path("topics", topic.name) }, topic.name), healthTag(topic)] },
-      { name: "Partitions", kind: "number wide", width: "8rem", sortBy: (topic) => topic.partitions, render: (topic) => count(topic.partitions) },
-      { name: "Size", kind: "number", width: "7rem", sortBy: (topic) => state.sizes?.[topic.name]?.[0], render: (topic) => size(state.sizes?.[topic.name]?.[0]) },
-      { name: "Growth", kind: "number wide", width: "7.5rem", sortBy: growth, render: (topic) => formatGrowth(growth(topic)) },
-      { name: "Records in", kind: "number", width: "8rem", sortBy: (topic) => state.throughput.get(topic.name)?.recordsPerSecond, render: (topic) => rate(state.throughput.get(topic.name)?.recordsPerSecond) },
-      { name: "Consumer groups", kind: "wide", width: "24%", render: (topic) => consumerSummary(state.consumersByTopic.get(topic.name)) },
-    ],
+    columns: COLUMNS,
+    defaultSort: "name",
+    summary,
+    needsSecondSample: (result) => result.summary.records_in === null,
+    empty: () => emptyState({ icon: "Layers", title: "No topics", text: "The cluster has no topics that you are allowed to see.", action: create() }),
   });
-  let filtered = { rows: [] };
-  const filterTopics = () => {
-    const { all, text, internal } = state;
-    if (filtered.all !== all || filtered.text !== text || filtered.internal !== internal) {
-      const part = text.toLowerCase();
-      const rows = (all ?? []).filter((topic) => (internal || !topic.internal) && topic.name.toLowerCase().includes(part));
-      filtered = { all, text, internal, rows };
-    }
-    return filtered.rows;
-  };
-  const view = () => {
-    const rows = filterTopics();
-    const onFilterInput = (event) => {
-      state.text = event.target.value;
-      history.replaceState(null, "", state.text ? `/topics?find=${encodeURIComponent(state.text)}` : "/topics");
-      page.update();
-    };
-    const toggle = (event) => {
-      state.internal = event.target.checked;
-      page.update();
-    };
-    return [
-      h("div.head", null, h("h1", null, "Topics"), h("span.muted", null, state.all ? plural(rows.length, "topic") : ""),
-        !page.session?.read_only && h("button", { type: "button", onclick: () => setCreateForm({}) }, "Create topic")),
-      h("div.tools", null,
-        h("input", { type: "search", "aria-label": "Filter topics by name", placeholder: "Filter by name", value: state.text, oninput: onFilterInput }),
-        h("label.check", null, h("input", { type: "checkbox", checked: state.internal, onchange: toggle }), "Show internal topics")),
-      state.all ? list.view(rows) : h("p.muted", null, page.errorMessage ? "No data available." : "Loading …"),
-      state.createForm && dialog(),
-    ];
-  };
-  const setCreateForm = (createForm) => {
-    state.createForm = createForm;
-    page.update();
-  };
-  const dialog = () => {
-    const submit = async (event) => {
-      event.preventDefault();
-      const fields = new FormData(event.target);
-      const number = (name) => (fields.get(name) ? Number(fields.get(name)) : null);
-      try {
-        await post("/api/topics", { name: fields.get("name"), partitions: number("partitions"), replicas: number("replicas") });
-        setCreateForm(null);
-        state.all = (await get("/api/topics")).topics.map(asTopic);
-        page.update();
-      } catch (error) {
-        setCreateForm({ errorMessage: error.message });
-      }
-    };
-    return h("dialog", { "aria-labelledby": "new", onclose: () => setCreateForm(null) },
-      h("form", { onsubmit: submit }, h("h2", { id: "new" }, "Create topic"),
-        h("label", null, "Name", h("input", { name: "name", required: true, autofocus: true, pattern: "[a-zA-Z0-9._\\-]+", title: "Letters, digits, periods, hyphens and underscores" })),
-        h("label", null, "Partitions", h("input", { name: "partitions", type: "number", min: 1, placeholder: "Cluster default" })),
-        h("label", null, "Replication factor", h("input", { name: "replicas", type: "number", min: 1, placeholder: "Cluster default" })),
-        h("p.bad", { role: "alert" }, state.createForm.errorMessage),
-        h("div.buttons", null, h("button.primary", null, "Create"), h("button", { type: "button", onclick: () => setCreateForm(null) }, "Cancel"))));
-  };
-  return { title: "Topics", view };
+  return { title: "Topics", view: () => [pageHeader({ title: "Topics", actions: create("primary") }), list()] };
 }
 
-/** Maps each topic to its consumer groups, sorted by descending lag. */
-export function consumersByTopic(groups) {
-  const byTopic = new Map();
-  for (const { id, lag } of groups) {
-    for (const topic of lag?.topics ?? []) byTopic.set(topic.topic, [...(byTopic.get(topic.topic) ?? []), { id, ...topic }]);
-  }
-  for (const all of byTopic.values()) all.sort((a, b) => (b.records ?? 0) - (a.records ?? 0));
-  return byTopic;
+function summary(totals) {
+  const tone = totals.offline ? "bad" : totals.under_replicated ? "warn" : null;
+  return stats([
+    { label: "Topics", value: count(totals.topics) },
+    { label: "Partitions", value: count(totals.partitions) },
+    { label: "Size", value: size(totals.size), hint: "without replication" },
+    { label: "Records in", value: rate(totals.records_in) },
+    { label: "Under-replicated", value: count(totals.under_replicated), tone, hint: `${plural(totals.offline, "partition")} offline` },
+  ]);
+}
+
+function topicName({ name, is_internal }) {
+  return [h("a.row", { href: path("topics", name), title: name }, name), is_internal && badge("internal")];
+}
+
+export function healthBadge({ offline, under_replicated, partitions }) {
+  if (offline) return badge("Offline", "bad", `${count(offline)} of ${plural(partitions, "partition")} offline`);
+  if (under_replicated) return badge("Under-replicated", "warn", `${count(under_replicated)} of ${plural(partitions, "partition")} under-replicated`);
+  return badge("Healthy", "good");
 }
 
 /** Renders the group with the most lag and the number of other groups. */
-export function consumerSummary(groups) {
-  if (!groups) return null;
-  const [first, ...others] = groups;
-  return [h("a", { href: path("groups", first.id) }, first.id), first.records > 0 && h("span.muted", null, ` lag ${formatLag(first)}`),
-    others.length > 0 && h("span.muted", { title: others.map((group) => group.id).join(", ") }, `, ${others.length} more`)];
+function consumers({ name, consumers: [first], consumer_count }) {
+  if (!first) return h("span.muted", null, consumer_count === null ? UNKNOWN : "None");
+  const others = consumer_count - 1;
+  return h("span.consumers", null,
+    h("a", { href: path("groups", first.id), title: first.id }, first.id),
+    first.records > 0 && h("span.muted", null, `lag ${formatLag(first)}`),
+    others > 0 && h("a.tag", { href: path("topics", name, "consumers"), title: plural(others, "other group") }, `+${count(others)}`));
+}
+
+const RETENTION_UNITS = [["", "Cluster default"], ["3600000", "Hours"], ["86400000", "Days"], ["-1", "Unlimited"]];
+const CLEANUP_POLICIES = [
+  ["", "Cluster default"],
+  ["delete", "Delete: remove records after the retention time"],
+  ["compact", "Compact: keep the latest value of each key"],
+  ["compact,delete", "Compact and delete"],
+];
+
+function openCreateDialog(page) {
+  const positive = (name, properties) => h("input", { name, type: "number", min: 1, placeholder: "Cluster default", ...properties });
+  const retention = (unit) => h("div.field-row", null,
+    field("Retention time", select(RETENTION_UNITS, { name: "unit" })),
+    unit > 0 && field(unit === "3600000" ? "Number of hours" : "Number of days", positive("amount", { max: 1e6, required: true, placeholder: null })));
+  openDialog(page, {
+    title: "Create topic",
+    action: "Create",
+    fields: (values) => [
+      field("Name", h("input", { name: "name", required: true, autofocus: true, autocomplete: "off", maxlength: 249, pattern: "[a-zA-Z0-9._\\-]+" }),
+        "Letters, digits, periods, hyphens and underscores."),
+      h("div.field-row", null, field("Partitions", positive("partitions")), field("Replication factor", positive("replicas"))),
+      field("Cleanup policy", select(CLEANUP_POLICIES, { name: "policy" })),
+      // Compaction alone ignores the retention time.
+      values.policy !== "compact" && retention(values.unit),
+    ],
+    submit: async ({ name, partitions, replicas, policy, unit, amount }) => {
+      const configs = {};
+      if (policy) configs["cleanup.policy"] = policy;
+      if (unit) configs["retention.ms"] = unit > 0 ? String(unit * amount) : unit;
+      const number = (text) => (text ? Number(text) : null);
+      await post("/api/topics", { name, partitions: number(partitions), replicas: number(replicas), configs });
+      return `Created topic ${name}.`;
+    },
+  });
 }

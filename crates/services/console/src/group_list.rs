@@ -1,0 +1,197 @@
+//! One page of the list of consumer groups, with totals for all groups.
+
+use crate::listing::{ListRequest, Snapshot, SortKey};
+use crate::overview::groups::FAR_BEHIND_SECONDS;
+use crate::query::Query;
+use crate::response::{HandlerResult, HttpError, ok_json_response};
+use crate::{UserContext, consumer_lag};
+use client::ListedGroup;
+use futures_util::{StreamExt, stream};
+use serde_json::{Value, json};
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use tokio::time::Instant;
+
+/// The maximum number of groups that one request describes at a time.
+const MAX_CONCURRENT_DESCRIBES: usize = 16;
+/// The statuses of a group, from best to worst.
+const STATUSES: [&str; 8] =
+    ["caught_up", "keeping_up", "catching_up", "steady", "abandoned", "far_behind", "falling_behind", "stalled"];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Column {
+    Name,
+    Type,
+    State,
+    Members,
+    Lag,
+    TimeLag,
+    Trend,
+}
+
+const COLUMNS: [(&str, Column); 7] = [
+    ("name", Column::Name),
+    ("type", Column::Type),
+    ("state", Column::State),
+    ("members", Column::Members),
+    ("lag", Column::Lag),
+    ("time_lag", Column::TimeLag),
+    ("trend", Column::Trend),
+];
+
+/// All groups that a user can see.
+pub(crate) struct GroupSnapshot {
+    groups: Vec<GroupRow>,
+    /// The groups that have committed offsets in each topic, sorted by descending lag.
+    pub(crate) consumers: BTreeMap<String, Vec<TopicConsumer>>,
+}
+
+/// A group and its lag in one topic.
+pub(crate) struct TopicConsumer {
+    pub(crate) id: String,
+    pub(crate) records: Option<i64>,
+    pub(crate) is_upper_bound: bool,
+}
+
+struct GroupRow {
+    group: ListedGroup,
+    lowercase_id: String,
+    lag: Value,
+    /// The number of members, loaded when first needed. `None` if the group could not be described.
+    members: OnceCell<Option<usize>>,
+}
+
+impl GroupRow {
+    fn members(&self) -> Option<usize> {
+        self.members.get().copied().flatten()
+    }
+
+    /// Returns the state of the lag trend, if the coordinator knows it.
+    fn trend(&self) -> Option<&str> {
+        self.lag["trend"]["state"].as_str().filter(|state| *state != "unknown")
+    }
+
+    /// Returns the status that `lagBadge` in assets/lib/lag.js shows, or an empty string if it shows none.
+    fn status(&self) -> &str {
+        let is_far_behind = self.lag["seconds"].as_f64().is_some_and(|seconds| seconds >= FAR_BEHIND_SECONDS);
+        match self.trend() {
+            _ if self.lag["records"] == 0 => "caught_up",
+            None | Some("steady") if is_far_behind => "far_behind",
+            trend => trend.unwrap_or_default(),
+        }
+    }
+
+    fn sort_key(&self, column: Column) -> Option<SortKey<'_>> {
+        let number = |count: usize| SortKey::Number(count as f64);
+        match column {
+            Column::Name => Some(SortKey::Text(&self.lowercase_id)),
+            Column::Type => Some(SortKey::Text(&self.group.group_type)),
+            Column::State => Some(SortKey::Text(&self.group.state)),
+            Column::Members => self.members().map(number),
+            Column::Lag => self.lag["records"].as_f64().map(SortKey::Number),
+            Column::TimeLag => self.lag["seconds"].as_f64().map(SortKey::Number),
+            Column::Trend => STATUSES.iter().position(|status| *status == self.status()).map(number),
+        }
+    }
+}
+
+/// Returns whether a group belongs to a service, such as the group in which Kafka Connect workers coordinate.
+pub(crate) fn is_internal_group(group: &ListedGroup) -> bool {
+    matches!(group.protocol_type.as_str(), "connect" | "sr") || group.id.starts_with("_confluent")
+}
+
+pub(crate) async fn list_groups(ctx: &UserContext, query: &Query) -> HandlerResult {
+    let request = ListRequest::parse(query, &COLUMNS)?;
+    let snapshot = snapshot(ctx, ctx.lists.oldest_usable(request.max_age())).await?;
+    let all = &snapshot.value.groups;
+    let shown: Vec<&GroupRow> = all.iter().filter(|row| request.shows(is_internal_group(&row.group))).collect();
+    let matching: Vec<&GroupRow> = shown.iter().copied().filter(|row| request.matches(&row.lowercase_id)).collect();
+    let mut failure = None;
+    if request.sort == Column::Members {
+        failure = load_members(ctx, &matching).await;
+    }
+    let page = request.page(&matching, |row| row.sort_key(request.sort));
+    let failure = load_members(ctx, &page).await.or(failure);
+    let row = |row: &&GroupRow| {
+        let ListedGroup { id, group_type, state, .. } = &row.group;
+        json!({
+            "id": id, "type": group_type, "state": state, "members": row.members(), "lag": row.lag,
+            "is_internal": is_internal_group(&row.group),
+        })
+    };
+    Ok(ok_json_response(&json!({
+        "total": matching.len(),
+        "rows": page.iter().map(row).collect::<Vec<_>>(),
+        "summary": summary(&shown),
+        "internal": all.iter().filter(|row| is_internal_group(&row.group)).count(),
+        "warnings": Vec::from_iter(failure),
+        "age_ms": snapshot.at.elapsed().as_millis(),
+    })))
+}
+
+fn summary(groups: &[&GroupRow]) -> Value {
+    let count = |is_counted: fn(&GroupRow) -> bool| groups.iter().filter(|row| is_counted(row)).count();
+    json!({
+        "groups": groups.len(),
+        "active": count(|row| !matches!(row.group.state.as_str(), "Empty" | "Dead")),
+        "records": groups.iter().filter_map(|row| row.lag["records"].as_i64()).fold(0, i64::saturating_add),
+        "is_upper_bound": groups.iter().any(|row| row.lag["is_upper_bound"] == true),
+        "seconds": groups.iter().filter_map(|row| row.lag["seconds"].as_f64()).reduce(f64::max),
+        "with_trend": count(|row| row.trend().is_some()),
+        "stalled": count(|row| row.status() == "stalled"),
+        "behind": count(|row| matches!(row.status(), "falling_behind" | "far_behind")),
+    })
+}
+
+/// Loads the missing member counts of `groups`. Stops at the first failure of the cluster, and returns its message.
+async fn load_members(ctx: &UserContext, groups: &[&GroupRow]) -> Option<String> {
+    let describe = async |row: &GroupRow| {
+        let count = match row.group.state.as_str() {
+            "Empty" | "Dead" => Some(0),
+            _ => match ctx.admin.describe_group(&row.group.id, false).await.map_err(HttpError::from) {
+                Ok(found) => Some(found.members.len()),
+                Err(error) if matches!(error.status(), 403 | 404) => None,
+                Err(error) => return Some(format!("Member counts are incomplete: {}", error.message())),
+            },
+        };
+        row.members.get_or_init(|| count);
+        None
+    };
+    let missing = groups.iter().filter(|row| row.members.get().is_none());
+    let mut results = stream::iter(missing).map(|row| describe(row)).buffer_unordered(MAX_CONCURRENT_DESCRIBES);
+    while let Some(failure) = results.next().await {
+        if failure.is_some() {
+            return failure;
+        }
+    }
+    None
+}
+
+/// Returns a snapshot of the user's groups that was taken no earlier than `oldest`.
+pub(crate) async fn snapshot(
+    ctx: &UserContext,
+    oldest: Option<Instant>,
+) -> Result<Rc<Snapshot<GroupSnapshot>>, HttpError> {
+    ctx.lists.groups.get(oldest, load(ctx)).await
+}
+
+async fn load(ctx: &UserContext) -> Result<GroupSnapshot, HttpError> {
+    let mut snapshot = GroupSnapshot { groups: Vec::new(), consumers: BTreeMap::new() };
+    for (mut group, lag) in consumer_lag::list_groups_with_lag(ctx).await? {
+        let lag = lag.unwrap_or_default();
+        for topic in lag["topics"].as_array().into_iter().flatten() {
+            let Some(name) = topic["topic"].as_str() else { continue };
+            let (records, is_upper_bound) = (topic["records"].as_i64(), topic["is_upper_bound"] == true);
+            let consumer = TopicConsumer { id: group.id.clone(), records, is_upper_bound };
+            snapshot.consumers.entry(name.to_owned()).or_default().push(consumer);
+        }
+        // The snapshot keeps only the parsed form.
+        group.lag = None;
+        snapshot.groups.push(GroupRow { lowercase_id: group.id.to_lowercase(), group, lag, members: OnceCell::new() });
+    }
+    for consumers in snapshot.consumers.values_mut() {
+        consumers.sort_by_key(|consumer| std::cmp::Reverse(consumer.records));
+    }
+    Ok(snapshot)
+}
