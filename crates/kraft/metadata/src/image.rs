@@ -236,6 +236,12 @@ impl MetadataImage {
         resources.take_while(move |(other, _)| *other == kind).map(|(_, name)| name.as_str())
     }
 
+    /// Returns the ACL with this ID.
+    #[must_use]
+    pub fn acl(&self, id: Uuid) -> Option<&AccessControlEntryRecord<'static>> {
+        self.acls.get(&id).map(Arc::as_ref)
+    }
+
     /// Returns all ACLs, sorted by ID.
     pub fn acls(&self) -> impl Iterator<Item = &AccessControlEntryRecord<'static>> {
         self.acls.values().map(Arc::as_ref)

@@ -1,5 +1,6 @@
 //! The audit log: JSON lines that record who did what, from where, and whether it was allowed.
 //! Denied operations are always logged. `thalweg.audit.log.allowed` selects which allowed operations are logged.
+//! A line with the key `change` describes what an allowed request changed.
 //! Identical entries are merged. The first is written immediately, and all repeats within the same minute are written
 //! as one more line with a count. A client that repeats a request a million times therefore produces two lines.
 //! If the file cannot be written for a long time, lines are dropped. The number of dropped lines is logged once writing
@@ -103,6 +104,35 @@ impl AuditLog {
         });
     }
 
+    /// Records a change that the caller has made. Such lines are never merged.
+    pub(crate) fn record_change(&self, caller: &Caller, change: &str) {
+        if let Some(on) = self.0.as_ref().filter(|on| on.logs_changes && !caller.is_node()) {
+            let line = change_line(on.clock.wall_time(), caller, change);
+            on.state.lock().buffer_line(&line);
+        }
+    }
+
+    /// Records a change that an authorized caller requests with an API that applications also use routinely. Requests
+    /// for the same `resource` are merged, and the line with their count describes the last one.
+    pub(crate) fn record_requested_change(
+        &self,
+        caller: &Caller,
+        resource: Resource<'_>,
+        describe: impl FnOnce() -> String,
+    ) {
+        let Some(on) = self.0.as_ref().filter(|on| on.logs_changes) else { return };
+        let (principal, written_at) = (caller.principal(), on.clock.wall_time());
+        let kind = (principal.principal_type, principal.name, caller.address(), caller.api_key().name(), resource.name);
+        let kind = on.hasher.hash_one(kind);
+        let mut line = change_line(written_at, caller, &describe());
+        line["resource"] = resource.to_string().into();
+        let mut state = on.state.lock();
+        match state.recent_lines.get_mut(&kind) {
+            Some(known) => (known.line, known.repeat_count) = (line, known.repeat_count + 1),
+            None => state.buffer_first_line(kind, written_at, line),
+        }
+    }
+
     /// Records a decision made outside of a Kafka request, such as by another service in this process.
     pub fn record_non_kafka_decision(&self, decision: &AuditEvent<'_>) {
         if let Some(on) = self.0.as_ref().filter(|on| on.should_log(decision.operation, decision.is_allowed)) {
@@ -117,6 +147,19 @@ impl AuditLog {
             on.flush(stops);
         }
     }
+}
+
+fn change_line(now: Timestamp, caller: &Caller, change: &str) -> Value {
+    json!({
+        "timestamp": now.0,
+        "principal": caller.principal().to_string(),
+        "host": caller.address().to_string(),
+        "client_id": caller.client_id(),
+        "listener": caller.listener(),
+        "api": caller.api_key().name(),
+        "allowed": true,
+        "change": change,
+    })
 }
 
 /// An authorization decision as recorded in the audit log.
@@ -177,10 +220,7 @@ impl EnabledAuditLog {
             "allowed": is_allowed,
             "reason": decision_reason.to_string(),
         });
-        state.buffer_line(&line);
-        if state.recent_lines.len() < MAX_DEDUP_ENTRIES {
-            state.recent_lines.insert(kind, RecentAuditLine { written_at, line, repeat_count: 0 });
-        }
+        state.buffer_first_line(kind, written_at, line);
     }
 
     fn flush(&self, stops: bool) {
@@ -219,6 +259,14 @@ impl EnabledAuditLog {
 }
 
 impl AuditBuffer {
+    /// Buffers a line, and remembers it so that later lines with the hash `kind` are merged.
+    fn buffer_first_line(&mut self, kind: u64, written_at: Timestamp, line: Value) {
+        self.buffer_line(&line);
+        if self.recent_lines.len() < MAX_DEDUP_ENTRIES {
+            self.recent_lines.insert(kind, RecentAuditLine { written_at, line, repeat_count: 0 });
+        }
+    }
+
     fn buffer_line(&mut self, line: &Value) {
         let line = line.to_string();
         if self.buffer.len() + line.len() >= MAX_BUFFERED_BYTES {

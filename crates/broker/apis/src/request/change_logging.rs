@@ -1,9 +1,13 @@
 //! Logs the metadata changes that a request made, with the client that requested them.
 
 use crate::request::caller::Caller;
+use authorizer::Acl;
 use controller::VersionedRecord;
 use metadata::MetadataImage;
+use protocol::messages::access_control_entry_record::AccessControlEntryRecord;
+use protocol::messages::client_quota_record::ClientQuotaRecord;
 use protocol::messages::config_record::ConfigRecord;
+use protocol::messages::partition_change_record::PartitionChangeRecord;
 use protocol::metadata_record::MetadataRecord;
 use std::collections::BTreeMap;
 use telemetry::truncate_and_escape;
@@ -13,9 +17,12 @@ use types::Uuid;
 /// flood the log.
 const MAX_LOGGED_CHANGES: usize = 20;
 
-/// Logs each change with the client that requested it.
+/// Writes each change to the log and the audit log, with the client that requested it.
 pub(crate) fn log_changes(by: &Caller, changes: &[String]) {
-    changes.iter().for_each(|change| tracing::info!(%by, "{change}"));
+    for change in changes {
+        tracing::info!(%by, "{change}");
+        by.authorization().audit.record_change(by, change);
+    }
 }
 
 /// Returns log messages that describe the controller's `records`. `before` is the metadata image before they are
@@ -79,6 +86,12 @@ fn describe_change(
             Some(format!("deleted topic {}", topic.name()))
         }
         MetadataRecord::Config(config) => Some(describe_config_change(config)),
+        MetadataRecord::PartitionChange(change) => describe_reassignment(before, change),
+        MetadataRecord::AccessControlEntry(acl) => Some(format!("created ACL {}", describe_acl(acl)?)),
+        MetadataRecord::RemoveAccessControlEntry(removed) => {
+            Some(format!("deleted ACL {}", describe_acl(before.acl(removed.id)?)?))
+        }
+        MetadataRecord::ClientQuota(quota) => Some(describe_quota_change(quota)),
         MetadataRecord::UserScramCredential(credential) => {
             Some(format!("set a SCRAM credential for user {}", truncate_and_escape(&credential.name)))
         }
@@ -100,6 +113,39 @@ fn describe_change(
             Some(format!("set feature {} to level {}", feature.name, feature.feature_level))
         }
         _ => None,
+    }
+}
+
+/// Returns `None` for a change of only the leader or the ISR.
+fn describe_reassignment(before: &MetadataImage, change: &PartitionChangeRecord) -> Option<String> {
+    let lists =
+        [("replicas", &change.replicas), ("adding", &change.adding_replicas), ("removing", &change.removing_replicas)];
+    let parts: Vec<String> =
+        lists.into_iter().filter_map(|(label, brokers)| Some(format!("{label} {:?}", brokers.as_ref()?))).collect();
+    let topic = before.topics().by_id(change.topic_id).filter(|_| !parts.is_empty())?;
+    Some(format!("reassigned {}-{}: {}", topic.name(), change.partition_id, parts.join(", ")))
+}
+
+fn describe_acl(record: &AccessControlEntryRecord<'_>) -> Option<String> {
+    let codes = [record.resource_type, record.pattern_type, record.operation, record.permission_type];
+    let [name, principal, host] = [&record.resource_name, &record.principal, &record.host].map(|text| escape(text));
+    Acl::from_codes(codes, &name, &principal, &host).map(|acl| acl.to_string())
+}
+
+/// Escapes a name for the log. The limit leaves room for any topic name and for a typical certificate subject.
+fn escape(name: &str) -> String {
+    name.chars().take(256).flat_map(char::escape_debug).collect()
+}
+
+fn describe_quota_change(quota: &ClientQuotaRecord<'_>) -> String {
+    let parts = quota.entity.iter().map(|part| match &part.entity_name {
+        Some(name) => format!("{} {}", part.entity_type, escape(name)),
+        None => format!("the default {}", part.entity_type),
+    });
+    let entity = parts.collect::<Vec<_>>().join(" and ");
+    match quota.remove {
+        true => format!("removed quota {} of {entity}", quota.key),
+        false => format!("set quota {} of {entity} to {}", quota.key, quota.value),
     }
 }
 

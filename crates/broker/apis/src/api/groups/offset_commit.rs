@@ -2,6 +2,7 @@
 
 use super::{group_indexes, run_on_group, unexpected_reply_error};
 use crate::request::caller::Caller;
+use crate::request::change_logging;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;
 use metadata::MetadataImage;
@@ -35,6 +36,11 @@ pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, mut request: 
         return caller
             .reply_now(&OffsetCommitResponse { topics: merge_by_topic(unknown), ..OffsetCommitResponse::default() });
     }
+    // An offset reset is a commit by a client that is not a member of the group.
+    if request.generation_id_or_member_epoch < 0 {
+        let group = Resource::group(&request.group_id);
+        caller.authorization().audit.record_requested_change(caller, group, || describe_offsets(&request));
+    }
     let failed_topics = topic_responses(&request.topics);
     let request = &request;
     run_on_group(
@@ -52,6 +58,14 @@ pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, mut request: 
             OffsetCommitResponse { topics: merge_by_topic(topics), ..OffsetCommitResponse::default() }
         },
     )
+}
+
+fn describe_offsets(request: &OffsetCommitRequest<'_>) -> String {
+    let offsets = request.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|one| format!("{}-{} to {}", topic.name, one.partition_index, one.committed_offset))
+    });
+    let group = telemetry::truncate_and_escape(&request.group_id);
+    format!("requested to set the offsets of group {group}: {}", change_logging::limit_messages(offsets).join(", "))
 }
 
 /// Returns the topic partitions that exist and that the caller may read, with both the topic name and ID filled in. For

@@ -32,6 +32,12 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
         },
         None => None,
     };
+    if let Some(init) = transactional.as_ref().filter(|init| init.current_producer.is_none()) {
+        caller.authorization().audit.record_requested_change(caller, Resource::transactional_id(&init.id), || {
+            let id = telemetry::truncate_and_escape(&init.id);
+            format!("requested a new producer for transactional ID {id}, which aborts any open transaction")
+        });
+    }
     if let (None, Some(id)) = (&transactional, coordinators.producer_ids.next_cached()) {
         return caller.reply_now(&success_response((id, ProducerEpoch(0))));
     }

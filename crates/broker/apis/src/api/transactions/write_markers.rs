@@ -28,6 +28,13 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
         return caller.reply_error(request, &error);
     }
     let markers: Vec<TxnMarker> = request.markers.iter().flat_map(partition_markers).collect();
+    // An operator's abort looks like that of a coordinator before transaction version 2, so both are recorded.
+    for marker in markers.iter().filter(|one| one.end.outcome == TransactionOutcome::Abort && !one.is_epoch_bumped) {
+        caller.authorization().audit.record_requested_change(caller, Resource::topic(&marker.topic), || {
+            let ((producer, _), topic) = (marker.end.transaction, telemetry::truncate_and_escape(&marker.topic));
+            format!("requested to abort the transaction of producer {} in {topic}-{}", producer.0, marker.partition)
+        });
+    }
     let signal = Arc::new(WakeupSignal::default());
     let mut writing = LocalMarkerWrites::start(coordinators, &markers, &signal);
     let request = request.clone().into_owned();

@@ -2,6 +2,7 @@ use super::{MAX_LOGGED_CHANGES, describe_changes};
 use controller::VersionedRecord;
 use metadata::{MetadataChanges, MetadataImage};
 use protocol::messages::config_record::ConfigRecord;
+use protocol::messages::partition_change_record::PartitionChangeRecord;
 use protocol::messages::partition_record::PartitionRecord;
 use protocol::messages::remove_topic_record::RemoveTopicRecord;
 use protocol::messages::topic_record::TopicRecord;
@@ -44,6 +45,13 @@ fn topic_and_config_changes_are_logged() {
     );
     records.iter().for_each(|(record, _)| image.apply(record, &mut MetadataChanges::default()));
     assert_eq!(describe_changes(&image, &[partition_record(1, 2)]), ["increased topic rides to 3 partitions"]);
+    let election = PartitionChangeRecord { topic_id: Uuid(1), leader: 1, ..PartitionChangeRecord::default() };
+    let reassignment =
+        PartitionChangeRecord { replicas: Some(vec![2, 1]), adding_replicas: Some(vec![2]), ..election.clone() };
+    assert_eq!(
+        describe_changes(&image, &[(election.into(), 0), (reassignment.into(), 0)]),
+        ["reassigned rides-0: replicas [2, 1], adding [2]"]
+    );
     let removed = RemoveTopicRecord { topic_id: Uuid(1), ..RemoveTopicRecord::default() };
     assert_eq!(describe_changes(&image, &[(MetadataRecord::RemoveTopic(removed), 0)]), ["deleted topic rides"]);
     let configs = [
