@@ -1,7 +1,9 @@
 //! Admin client for topics, configs, groups, features, log directories, producers, the metadata quorum, ACLs, quotas
 //! and delegation tokens.
 
+mod acl_roles;
 mod acls;
+mod broker_status;
 mod cluster;
 mod configs;
 mod groups;
@@ -16,7 +18,9 @@ mod transactions;
 mod users;
 
 use crate::client::Client;
+pub use acl_roles::{ACL_ROLES, AclRole};
 pub use acls::{AuthorizedOperations, QuotaEntity};
+pub use broker_status::BrokerStatus;
 pub use cluster::{
     ClusterDescription, ControllerEndpoint, FeatureLevel, LogDirDescription, LogDirReplica, ProducerDescription,
     QuorumDescription, QuorumReplica, SupportedApi,

@@ -43,14 +43,14 @@ mod state_topic;
 mod testing;
 
 pub use admin::plan;
-pub use admin::streams_reset::STORE_QUERIES_SUFFIX;
+pub use admin::streams_reset::{INTERNAL_TOPIC_SUFFIXES, STORE_QUERIES_SUFFIX};
 pub use admin::{
-    Admin, AuthorizedOperations, ClusterDescription, ClusterHealth, CommittedOffset, ConfigEntry, ConfigResource,
-    ConfigSource, ConfigSynonym, ControllerEndpoint, CreatedTopic, DelegationToken, DescribeGroupOptions, FeatureLevel,
-    GroupDescription, GroupLag, GroupMember, HangingTransaction, HealthFinding, HealthProblem, HealthSeverity,
-    ListedGroup, ListedTransaction, LogDirDescription, LogDirReplica, NewTopic, NextRecord, PartitionFailure,
-    ProducerDescription, QuorumDescription, QuorumReplica, QuotaEntity, Reassignment, ReplicaComparison, ShareOffset,
-    SupportedApi, TopicPartition, TransactionDescription,
+    ACL_ROLES, AclRole, Admin, AuthorizedOperations, BrokerStatus, ClusterDescription, ClusterHealth, CommittedOffset,
+    ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym, ControllerEndpoint, CreatedTopic, DelegationToken,
+    DescribeGroupOptions, FeatureLevel, GroupDescription, GroupLag, GroupMember, HangingTransaction, HealthFinding,
+    HealthProblem, HealthSeverity, ListedGroup, ListedTransaction, LogDirDescription, LogDirReplica, NewTopic,
+    NextRecord, PartitionFailure, ProducerDescription, QuorumDescription, QuorumReplica, QuotaEntity, Reassignment,
+    ReplicaComparison, ShareOffset, SupportedApi, TopicPartition, TransactionDescription,
 };
 pub use client::{Client, ClientOptions, PoolId};
 pub use consumer::{

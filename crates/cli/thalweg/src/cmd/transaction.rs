@@ -6,17 +6,9 @@ use cli_common::examples;
 use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure};
 use cli_common::time::{format_millis, now_ms, parse_duration_millis};
-use client::{
-    Admin, HangingTransaction, Producer, ProducerDescription, ProducerOptions, TransactionDescription,
-    TransactionOptions,
-};
+use client::{Admin, HangingTransaction, ProducerDescription};
 use serde_json::{Value, json};
-use tokio::time::Duration;
 use types::ErrorCode;
-
-/// The transaction timeout for the temporary producer that `terminate` creates to fence the existing one. Any value
-/// works, because the temporary producer never opens a transaction.
-const FENCING_PRODUCER_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Subcommand)]
 pub(crate) enum TransactionCommand {
@@ -148,17 +140,15 @@ async fn list_transactions(admin: &Admin, states: &[String], format: OutputForma
     )
 }
 
-async fn describe_transaction(admin: &Admin, id: &str) -> Result<TransactionDescription, Failure> {
-    match admin.describe_transaction(id).await {
-        Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => {
-            Err(Failure::msg(format_args!("transactional ID {id} does not exist")))
-        }
-        known => Ok(known?),
+fn transaction_failure(id: &str, error: client::Error) -> Failure {
+    match error.code() {
+        Some(ErrorCode::TransactionalIdNotFound) => Failure::msg(format_args!("transactional ID {id} does not exist")),
+        _ => error.into(),
     }
 }
 
 async fn print_transaction(admin: &Admin, id: &str, format: OutputFormat) -> Result<(), Failure> {
-    let known = describe_transaction(admin, id).await?;
+    let known = admin.describe_transaction(id).await.map_err(|error| transaction_failure(id, error))?;
     let started_ms = (known.started_ms >= 0).then_some(known.started_ms);
     if format == OutputFormat::Json {
         let partition = |(topic, partition): &(String, i32)| json!({"topic": topic, "partition": partition});
@@ -180,14 +170,8 @@ async fn print_transaction(admin: &Admin, id: &str, format: OutputFormat) -> Res
     if rows.is_empty() { Ok(()) } else { output::print_table(&["TOPIC", "PARTITION"], &rows) }
 }
 
-/// Initializes a new producer with the transactional ID, which aborts the open transaction and fences the old producer.
 async fn force_terminate_transaction(admin: &Admin, id: &str, format: OutputFormat) -> Result<(), Failure> {
-    // Check that the transactional ID exists first, because initializing a producer with an unknown ID would create
-    // that ID.
-    describe_transaction(admin, id).await?;
-    let transactional = TransactionOptions { id: id.to_owned(), timeout: FENCING_PRODUCER_TIMEOUT };
-    let options = ProducerOptions { transactional: Some(transactional), ..ProducerOptions::default() };
-    Producer::new(admin.client().clone(), options).await?;
+    admin.terminate_transaction(id).await.map_err(|error| transaction_failure(id, error))?;
     match format {
         OutputFormat::Json => output::print_json_line(&json!({"transactional_id": id, "terminated": true})),
         OutputFormat::Text => output::print_line(format_args!(

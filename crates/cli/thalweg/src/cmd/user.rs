@@ -97,7 +97,7 @@ pub(crate) async fn run(command: UserCommand) -> Result<(), Failure> {
     match &command {
         UserCommand::Create(args) => {
             let name = &args.name;
-            if !user_hashes(&admin, name).await?.is_empty() {
+            if !admin.scram_hashes(name).await?.is_empty() {
                 return Err(Failure::msg(format!(
                     "user {name} already exists: to change the password, run `thalweg user set-password {name}`"
                 )));
@@ -110,15 +110,8 @@ pub(crate) async fn run(command: UserCommand) -> Result<(), Failure> {
     }
 }
 
-/// Returns the mechanisms for which a user has credentials; empty if the user does not exist.
-async fn user_hashes(admin: &Admin, name: &str) -> Result<Vec<ScramHash>, Failure> {
-    let users = admin.scram_users().await?;
-    let mechanisms = users.iter().filter(|(user, _)| user == name).flat_map(|(_, mechanisms)| mechanisms);
-    Ok(mechanisms.filter_map(|mechanism| parse_mechanism(mechanism).ok()).collect())
-}
-
 async fn existing_hashes(admin: &Admin, name: &str) -> Result<Vec<ScramHash>, Failure> {
-    let hashes = user_hashes(admin, name).await?;
+    let hashes = admin.scram_hashes(name).await?;
     if hashes.is_empty() {
         return Err(Failure::msg(format!("user {name} does not exist; see `thalweg user list`")));
     }
@@ -135,17 +128,7 @@ async fn set_password(admin: &Admin, args: &CredentialArgs, previous: &[ScramHas
     if let Some(dir) = &args.client_files {
         write_client_files(args, dir, &password, &hashes)?;
     }
-    let changed = async {
-        for hash in &hashes {
-            admin.set_scram_password(name, *hash, &password).await?;
-        }
-        // A remaining credential would still accept the old password.
-        for hash in previous.iter().filter(|hash| !hashes.contains(hash)) {
-            admin.delete_scram_credential(name, *hash).await?;
-        }
-        Ok::<(), client::Error>(())
-    };
-    if let Err(error) = changed.await {
+    if let Err(error) = admin.replace_scram_password(name, &password, &hashes, previous).await {
         let files = args.client_files.as_ref().map(|dir| format!("; delete {} before you retry", dir.display()));
         return Err(Failure::msg(format!("{error}{}", files.unwrap_or_default())));
     }

@@ -5,13 +5,16 @@ use super::{Admin, ProducerDescription};
 use crate::client::PoolId;
 use crate::coordinator::CoordinatorKind;
 use crate::error::Error;
+use crate::{Producer, ProducerOptions, TransactionOptions};
+use protocol::messages::describe_producers_request::{DescribeProducersRequest, TopicRequest};
 use protocol::messages::describe_transactions_request::DescribeTransactionsRequest;
 use protocol::messages::list_transactions_request::ListTransactionsRequest;
 use protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
 };
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 use types::ErrorCode;
 
 /// An entry in a transaction listing.
@@ -130,6 +133,52 @@ impl Admin {
         self.client.with_retries(&context, attempt).await
     }
 
+    /// Aborts the open transaction of a transactional ID, if any, and fences its producer. Does so by initializing a new
+    /// producer with that ID.
+    ///
+    /// # Errors
+    /// Returns TRANSACTIONAL_ID_NOT_FOUND if the ID is unknown. Fails if this client may not write to the ID.
+    pub async fn terminate_transaction(&self, id: &str) -> Result<(), Error> {
+        // Describe the ID first, because initializing a producer with an unknown ID would create it.
+        let timeout_ms = self.describe_transaction(id).await?.timeout_ms;
+        let timeout = Duration::from_millis(timeout_ms.max(1).unsigned_abs().into());
+        let transactional = Some(TransactionOptions { id: id.to_owned(), timeout });
+        Producer::new(self.client.clone(), ProducerOptions { transactional, ..ProducerOptions::default() }).await?;
+        Ok(())
+    }
+
+    /// Returns the partitions for which their leaders report no open transaction, with one request per leader.
+    async fn partitions_without_transactions(&self, partitions: &[(String, i32)]) -> BTreeSet<(String, i32)> {
+        let metadata = self.client.metadata();
+        let mut by_leader: BTreeMap<i32, BTreeMap<&str, Vec<i32>>> = BTreeMap::new();
+        for (topic, partition) in partitions {
+            let index = usize::try_from(*partition).unwrap_or(usize::MAX);
+            if let Some(found) = metadata.topics.get(topic).and_then(|topic| topic.partitions.get(index)) {
+                by_leader.entry(found.leader).or_default().entry(topic).or_default().push(*partition);
+            }
+        }
+        let mut idle = BTreeSet::new();
+        for (leader, topics) in by_leader.into_iter().filter(|(leader, _)| *leader >= 0) {
+            let topics = topics.into_iter().map(|(name, partition_indexes)| TopicRequest {
+                name: Cow::Borrowed(name),
+                partition_indexes,
+                ..TopicRequest::default()
+            });
+            let request = DescribeProducersRequest { topics: topics.collect(), ..DescribeProducersRequest::default() };
+            // The caller describes each partition that is not returned on its own, and so retries or reports an error.
+            let Ok(channel) = self.client.channel(PoolId::SHARED, leader).await else { continue };
+            let Ok(frame) = self.client.send(&channel, &request).await else { continue };
+            let Ok(response) = frame.decode() else { continue };
+            for topic in &response.topics {
+                let found = topic.partitions.iter().filter(|one| {
+                    one.error_code == 0 && one.active_producers.iter().all(|state| state.current_txn_start_offset < 0)
+                });
+                idle.extend(found.map(|one| (topic.name.to_string(), one.partition_index)));
+            }
+        }
+        idle
+    }
+
     /// Finds hanging transactions in the given partitions. A transaction is hanging if it is still open in the
     /// partition, no coordinator has it open, and its producer has written nothing since `before_ms` (milliseconds
     /// since the Unix epoch).
@@ -142,7 +191,8 @@ impl Admin {
         before_ms: i64,
     ) -> Result<Vec<HangingTransaction>, Error> {
         let mut open = Vec::new();
-        for (topic, partition) in partitions {
+        let idle = self.partitions_without_transactions(partitions).await;
+        for (topic, partition) in partitions.iter().filter(|partition| !idle.contains(*partition)) {
             let producers = self.describe_producers(topic, *partition).await?;
             let is_old = |producer: &ProducerDescription| {
                 producer.transaction_start_offset >= 0 && producer.last_timestamp_ms < before_ms

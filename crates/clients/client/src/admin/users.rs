@@ -2,7 +2,7 @@
 
 use super::Admin;
 use crate::error::Error;
-use auth::{ITERATIONS_MIN, ScramHash};
+use auth::{ITERATIONS_MIN, Mechanism, ScramHash};
 use protocol::messages::alter_user_scram_credentials_request::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -12,6 +12,38 @@ use std::num::NonZeroU32;
 const ITERATIONS: NonZeroU32 = NonZeroU32::new(ITERATIONS_MIN.unsigned_abs()).expect("the minimum is positive");
 
 impl Admin {
+    /// Returns the mechanisms for which a user has credentials; empty if the user does not exist.
+    ///
+    /// # Errors
+    /// Fails if this client may not describe the cluster.
+    pub async fn scram_hashes(&self, user: &str) -> Result<Vec<ScramHash>, Error> {
+        let users = self.scram_users().await?;
+        let names = users.into_iter().find(|(name, _)| name == user).map(|(_, names)| names).unwrap_or_default();
+        let has_credential = |hash: &ScramHash| names.iter().any(|name| name == Mechanism::Scram(*hash).name());
+        Ok([ScramHash::Sha256, ScramHash::Sha512].into_iter().filter(has_credential).collect())
+    }
+
+    /// Sets a user's password for the mechanisms `hashes`, and deletes the other credentials among `previous`, which
+    /// would still accept the old password.
+    ///
+    /// # Errors
+    /// Fails as [`Admin::set_scram_password`] does. Some mechanisms may have been changed already.
+    pub async fn replace_scram_password(
+        &self,
+        user: &str,
+        password: &str,
+        hashes: &[ScramHash],
+        previous: &[ScramHash],
+    ) -> Result<(), Error> {
+        for hash in hashes {
+            self.set_scram_password(user, *hash, password).await?;
+        }
+        for hash in previous.iter().filter(|hash| !hashes.contains(hash)) {
+            self.delete_scram_credential(user, *hash).await?;
+        }
+        Ok(())
+    }
+
     /// Creates or replaces a user's credential for one SCRAM mechanism. The password is salted and hashed in this
     /// process. Brokers accept it as soon as they have replicated the change, which is usually within milliseconds.
     ///

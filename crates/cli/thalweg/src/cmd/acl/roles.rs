@@ -4,75 +4,10 @@
 use authorizer::{Operation, ResourceType};
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};
+use client::{ACL_ROLES, AclRole};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::str::FromStr;
-
-/// A named set of ACL operations for each resource type, with a description of its purpose.
-struct AclRole {
-    name: &'static str,
-    description: &'static str,
-    permissions: &'static [(ResourceType, &'static [Operation])],
-}
-
-/// All roles.
-const ROLES: &[AclRole] = &[
-    AclRole {
-        name: "consume",
-        description: "read topics as a member of a group",
-        permissions: &[(ResourceType::Topic, &[Operation::Read]), (ResourceType::Group, &[Operation::Read])],
-    },
-    AclRole {
-        name: "produce",
-        description: "write to topics, including in transactions",
-        permissions: &[
-            (ResourceType::Topic, &[Operation::Write]),
-            (ResourceType::TransactionalId, &[Operation::Write]),
-        ],
-    },
-    AclRole {
-        name: "observe",
-        description: "view resources and their configs, without reading records",
-        permissions: &[
-            (ResourceType::Topic, &[Operation::Describe, Operation::DescribeConfigs]),
-            (ResourceType::Group, &[Operation::Describe, Operation::DescribeConfigs]),
-            (ResourceType::Cluster, &[Operation::Describe, Operation::DescribeConfigs]),
-            (ResourceType::TransactionalId, &[Operation::Describe]),
-        ],
-    },
-    AclRole {
-        name: "operate",
-        description: "change configs, partitions and replicas, without reading records",
-        permissions: &[
-            (
-                ResourceType::Topic,
-                &[
-                    Operation::Create,
-                    Operation::Delete,
-                    Operation::Alter,
-                    Operation::Describe,
-                    Operation::DescribeConfigs,
-                    Operation::AlterConfigs,
-                ],
-            ),
-            (ResourceType::Group, &[Operation::Delete, Operation::Describe, Operation::AlterConfigs]),
-            (
-                ResourceType::Cluster,
-                &[Operation::Create, Operation::Alter, Operation::Describe, Operation::AlterConfigs],
-            ),
-        ],
-    },
-    AclRole {
-        name: "own",
-        description: "everything",
-        permissions: &[
-            (ResourceType::Topic, &[Operation::All]),
-            (ResourceType::Group, &[Operation::All]),
-            (ResourceType::Cluster, &[Operation::All]),
-            (ResourceType::TransactionalId, &[Operation::All]),
-        ],
-    },
-];
 
 /// A permission argument: a single operation or a role.
 #[derive(Clone, Copy)]
@@ -87,7 +22,7 @@ impl FromStr for PermissionArg {
     fn from_str(text: &str) -> Result<Self, String> {
         let name = text.replace('-', "_");
         let operation = Operation::ALL.iter().find(|operation| operation.name().eq_ignore_ascii_case(&name));
-        let role = ROLES.iter().find(|role| role.name.eq_ignore_ascii_case(&name));
+        let role = ACL_ROLES.iter().find(|role| role.name.eq_ignore_ascii_case(&name));
         match (operation, role) {
             (Some(operation), _) => Ok(PermissionArg::Operation(*operation)),
             (None, Some(role)) => Ok(PermissionArg::Role(role.name)),
@@ -108,7 +43,7 @@ impl PermissionArg {
                 if is_known { vec![operation] } else { Vec::new() }
             }
             PermissionArg::Role(role) => {
-                let role = ROLES.iter().find(|one| one.name == role);
+                let role = ACL_ROLES.iter().find(|one| one.name == role);
                 let permissions = role.into_iter().flat_map(|role| role.permissions);
                 permissions
                     .filter(|(entry_kind, _)| *entry_kind == kind)
@@ -125,7 +60,7 @@ pub(super) fn format_operations(kind: ResourceType, operations: &BTreeSet<Operat
         let ops: BTreeSet<Operation> = PermissionArg::Role(role.name).operations_for(kind).into_iter().collect();
         ops.len() > 1 && ops == *operations
     };
-    match ROLES.iter().find(is_role) {
+    match ACL_ROLES.iter().find(is_role) {
         Some(role) => role.name.to_owned(),
         None => operations.iter().map(|operation| operation.name().to_lowercase()).collect::<Vec<_>>().join(","),
     }
@@ -141,11 +76,11 @@ pub(super) fn print_roles(format: OutputFormat) -> Result<(), Failure> {
         role.permissions.iter().map(format_entry).collect::<Vec<_>>().join(" ")
     };
     if format == OutputFormat::Json {
-        return ROLES.iter().try_for_each(|role| {
+        return ACL_ROLES.iter().try_for_each(|role| {
             output::print_json_line(&json!({ "role": role.name, "permissions": format_permissions(role) }))
         });
     }
-    let rows: Vec<Vec<String>> = ROLES
+    let rows: Vec<Vec<String>> = ACL_ROLES
         .iter()
         .map(|role| vec![role.name.to_owned(), role.description.to_owned(), format_permissions(role)])
         .collect();
@@ -154,12 +89,13 @@ pub(super) fn print_roles(format: OutputFormat) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
-    use super::{PermissionArg, ROLES, format_operations};
+    use super::{PermissionArg, format_operations};
     use authorizer::{Operation, ResourceType};
+    use client::ACL_ROLES;
 
     #[test]
     fn roles_contain_only_valid_operations() {
-        for role in ROLES {
+        for role in ACL_ROLES {
             for (kind, operations) in role.permissions {
                 let can = |operation: &Operation| *operation == Operation::All || kind.operations().contains(operation);
                 assert!(operations.iter().all(can), "{} on {kind}", role.name);
