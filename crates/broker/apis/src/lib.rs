@@ -19,6 +19,7 @@ use request::authorization::Authorization;
 use request::client_telemetry::ClientTelemetryStore;
 use request::liveness::BrokerWatches;
 use request::recently_fenced::RecentlyFencedBrokers;
+use request::sample_history::SampleHistory;
 use request::schemas::RecordSchemas;
 use request::throttle::ClientQuotaManager;
 use std::sync::{Arc, OnceLock};
@@ -59,4 +60,6 @@ pub struct Broker {
     pub schemas: OnceLock<Arc<dyn RecordSchemas>>,
     /// The URL of the node's SQL server, if it runs one.
     pub sql_server_url: OnceLock<String>,
+    /// Recent samples of the node's traffic, latency, lag and disk usage.
+    pub sample_history: SampleHistory,
 }

@@ -11,6 +11,7 @@ pub(crate) mod leadership_check;
 pub mod liveness;
 pub mod recently_fenced;
 pub mod reply_to;
+pub mod sample_history;
 pub(crate) mod sasl_state;
 pub mod schemas;
 pub mod session;

@@ -87,3 +87,8 @@ pub const SQL_SERVER_TAG: u32 = 10_070;
 /// The tag with which a client asks for a node's version, by setting it with an empty value in a DescribeCluster
 /// request. The value in the response is the Thalweg version as UTF-8, such as `0.1.0`.
 pub const NODE_VERSION_TAG: u32 = 10_071;
+
+/// The tag with which a client asks for a broker's recent traffic, latency, lag and disk usage. In a DescribeCluster
+/// request, the value is the length of the period in ms, as an `int64`. The value in the response is a
+/// [`BrokerHistory`](crate::broker_history::BrokerHistory), or is empty if the caller may not describe the cluster.
+pub const BROKER_HISTORY_TAG: u32 = 10_080;

@@ -5,6 +5,7 @@
 //! semantics or authorization.
 
 mod api_key;
+pub mod broker_history;
 pub mod consumer_protocol;
 pub mod custom_tagged_fields;
 pub mod frame;

@@ -26,8 +26,8 @@ pub use logs::{
 };
 pub use memory_limit::{MemoryUsage, memory_limit_bytes, memory_usage};
 pub use metrics::{
-    CleanerMetrics, CoordinatorMetrics, Counter, FetchSessionMetrics, Gauge, GroupMetrics, HardLimit, Histogram,
-    LabeledGauge, LimitMetrics, Metrics, ReplicaMetrics, ShareMetrics, TieredStorageMetrics, TopicTraffic,
+    BUCKET_BOUNDS_US, CleanerMetrics, CoordinatorMetrics, Counter, FetchSessionMetrics, Gauge, GroupMetrics, HardLimit,
+    Histogram, LabeledGauge, LimitMetrics, Metrics, ReplicaMetrics, ShareMetrics, TieredStorageMetrics, TopicTraffic,
     TransactionMetrics,
 };
 pub use otlp::{DataPoint, MalformedMetrics, read_points};

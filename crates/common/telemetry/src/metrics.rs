@@ -31,8 +31,11 @@ const API_KEY_SLOTS: usize = 128;
 const UNKNOWN_API_SLOT: usize = API_KEY_SLOTS - 1;
 
 /// Upper bounds of a histogram's buckets, in microseconds.
-const BUCKET_BOUNDS_US: [u64; 14] =
+pub const BUCKET_BOUNDS_US: [u64; 14] =
     [50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 500_000, 1_000_000, 5_000_000];
+
+/// The number of durations in each bucket of a histogram.
+type BucketCounts = [u64; BUCKET_BOUNDS_US.len() + 1];
 
 /// A monotonically increasing counter.
 #[derive(Debug, Default)]
@@ -113,6 +116,13 @@ impl Histogram {
     #[must_use]
     pub fn count(&self) -> u64 {
         self.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed)).sum()
+    }
+
+    /// Returns the number of durations in each bucket, summed over `histograms`. The last bucket has no upper bound.
+    fn bucket_counts<'a>(histograms: impl Iterator<Item = &'a Histogram>) -> BucketCounts {
+        let total = Histogram::default();
+        histograms.for_each(|histogram| total.merge(histogram));
+        total.buckets.map(AtomicU64::into_inner)
     }
 
     /// Adds the durations that `other` has recorded.
@@ -238,6 +248,11 @@ pub struct Metrics {
     pub produced_records: ShardedCounter,
     /// Bytes of batches sent to consumers.
     pub fetched_bytes: ShardedCounter,
+    /// The estimated number of records sent to consumers in Fetch responses. Only the broker's history reports this.
+    pub fetched_records: ShardedCounter,
+    /// The time to prepare a consumer's Fetch response, without the wait for new records. Only the broker's history
+    /// reports this.
+    pub consumer_fetch_seconds: Sharded<Histogram>,
     /// The number of group commits performed. A group commit is one disk sync that is shared by a batch of writes.
     pub disk_sync_batches: Counter,
     /// The duration of a group commit, which is one disk sync that is shared by a batch of writes.
@@ -300,6 +315,8 @@ impl Default for Metrics {
             produced_bytes: ShardedCounter::default(),
             produced_records: ShardedCounter::default(),
             fetched_bytes: ShardedCounter::default(),
+            fetched_records: ShardedCounter::default(),
+            consumer_fetch_seconds: Sharded::default(),
             disk_sync_batches: Counter::default(),
             commit_seconds: Histogram::default(),
             partitions: Gauge::default(),
@@ -356,6 +373,18 @@ impl Metrics {
     #[must_use]
     pub fn request_count(&self, api: usize) -> u64 {
         self.api_totals(api).map_or(0, |total| total.seconds.count())
+    }
+
+    /// Returns the number of completed requests with the given API key in each bucket of [`BUCKET_BOUNDS_US`].
+    #[must_use]
+    pub fn request_latency_counts(&self, api: usize) -> BucketCounts {
+        Histogram::bucket_counts(self.api_totals(api).iter().map(|total| &total.seconds))
+    }
+
+    /// Returns the counts of [`Self::consumer_fetch_seconds`] in each bucket of [`BUCKET_BOUNDS_US`].
+    #[must_use]
+    pub fn consumer_fetch_latency_counts(&self) -> BucketCounts {
+        Histogram::bucket_counts(self.consumer_fetch_seconds.all())
     }
 
     /// Renders all metrics in Prometheus text format. `api` maps an API key to its name.

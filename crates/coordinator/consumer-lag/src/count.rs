@@ -62,6 +62,9 @@ pub struct PartitionLag {
     pub unstable_offsets: u64,
     /// The timestamp of the first unread record, if known.
     pub oldest_timestamp: Option<Timestamp>,
+    /// A number that changes when the group makes progress: the committed offset, plus the later records that a share
+    /// group has completed. 0 if no offset is committed or the partition is unreachable.
+    pub position: u64,
 }
 
 impl PartitionLag {
@@ -73,6 +76,7 @@ impl PartitionLag {
         deleted_unread_offsets: 0,
         unstable_offsets: 0,
         oldest_timestamp: None,
+        position: 0,
     };
 
     /// Returns the time lag, which is the age of the first unread record in milliseconds. Returns 0 if there are no
@@ -135,6 +139,7 @@ pub fn compute_partition_lag(
             .map_or(0, |offset| offsets_between(offset, log.start)),
         unstable_offsets: offsets_between(from.max(log.stable_end), log.end),
         oldest_timestamp: oldest.filter(|_| records > 0),
+        position: committed.map_or(0, i64::cast_unsigned).wrapping_add(done),
     }
 }
 

@@ -21,7 +21,7 @@ pub use chunk::{ChunkKind, LagHistoryChunk};
 pub use view::{LagSeries, build_series};
 
 use crate::count::PartitionLag;
-use crate::trend::LagTrend;
+use crate::trend::{CommitProgress, LagTrend};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use types::Timestamp;
@@ -57,6 +57,8 @@ pub struct TotalLag {
     pub unstable_offsets: u64,
     /// Number of unreachable partitions.
     pub unreachable_partitions: usize,
+    /// The wrapping sum of the partitions' [`PartitionLag::position`].
+    pub position: u64,
 }
 
 impl TotalLag {
@@ -67,6 +69,7 @@ impl TotalLag {
         self.is_upper_bound |= count.is_upper_bound;
         self.deleted_unread_offsets += count.deleted_unread_offsets;
         self.unstable_offsets += count.unstable_offsets;
+        self.position = self.position.wrapping_add(count.position);
     }
 
     /// Adds the totals of `other` to these totals.
@@ -76,6 +79,7 @@ impl TotalLag {
         self.is_upper_bound |= other.is_upper_bound;
         self.deleted_unread_offsets += other.deleted_unread_offsets;
         self.unstable_offsets += other.unstable_offsets;
+        self.position = self.position.wrapping_add(other.position);
     }
 
     fn accumulate(&mut self, measure: LagMeasurement) {
@@ -102,6 +106,7 @@ pub struct GroupLagHistory {
     open: Vec<LagHistoryChunk>,
     recent_totals: VecDeque<(i64, LagMeasurement)>,
     last_sample: GroupLagSample,
+    progress: CommitProgress,
 }
 
 impl GroupLagHistory {
@@ -122,10 +127,12 @@ impl GroupLagHistory {
         self.recent_totals.iter()
     }
 
-    /// Returns the lag trend.
+    /// Returns the lag trend of a group whose total lag at `now` is `current`. Pass the last sample, or a newer total.
     #[must_use]
-    pub fn trend(&self) -> LagTrend {
-        LagTrend::from_samples(self.recent_totals.iter().copied())
+    pub fn trend(&self, now: Timestamp, current: &TotalLag, has_members: bool) -> LagTrend {
+        let mut progress = self.progress;
+        progress.observe(now, current.position, current.lag.records);
+        LagTrend::new(self.recent_totals.iter().copied(), current.lag, progress.activity(now, has_members))
     }
 
     /// Returns the history chunks whose time period has not ended yet, and to which samples are still being added.
@@ -159,6 +166,7 @@ impl GroupLagHistory {
             last.topics.insert(Arc::clone(topic), sum);
         }
         self.last_sample = last;
+        self.progress.observe(now, total.position, total.lag.records);
         self.push_recent(minute, total.lag);
         due
     }

@@ -34,6 +34,7 @@ fn total_to_json(sum: &TotalLag) -> Map<String, Value> {
         deleted_unread_offsets,
         unstable_offsets,
         unreachable_partitions,
+        position: _,
     } = sum;
     let value = json!({
         "records": records, "is_upper_bound": is_upper_bound, "seconds": millis_to_json_seconds(*time_lag_ms), "lost": deleted_unread_offsets,
@@ -57,7 +58,7 @@ fn trend_to_json(trend: &LagTrend) -> Value {
 /// reported only if the authorization callback `may_know` returns `true` for it. The group's trend and its past hour of
 /// total lag are included only if no topic was filtered out.
 #[must_use]
-pub fn summary_report(history: &GroupLagHistory, may_know: &dyn Fn(&str) -> bool) -> Option<Value> {
+pub fn summary_report(history: &GroupLagHistory, has_members: bool, may_know: &dyn Fn(&str) -> bool) -> Option<Value> {
     let GroupLagSample { sampled_at, topics } = history.last_sample();
     let (minute, _) = history.recent_totals().last()?;
     let (mut total, mut reports) = (TotalLag::default(), Vec::new());
@@ -78,7 +79,7 @@ pub fn summary_report(history: &GroupLagHistory, may_know: &dyn Fn(&str) -> bool
             found.next().map(|(_, measure)| *measure).unwrap_or_default()
         };
         let measures: Vec<LagMeasurement> = (first..=*minute).map(measure).collect();
-        report.insert("trend".to_owned(), trend_to_json(&history.trend()));
+        report.insert("trend".to_owned(), trend_to_json(&history.trend(*sampled_at, &total, has_members)));
         report.insert(
             "recent".to_owned(),
             json!({
@@ -91,12 +92,13 @@ pub fn summary_report(history: &GroupLagHistory, may_know: &dyn Fn(&str) -> bool
     Some(Value::Object(report))
 }
 
-/// Reports a group's current lag, with its partitions and history.
+/// Reports a group's current lag, with its partitions and `history`. The trend is derived from `recent`.
 #[must_use]
 pub fn detailed_report(
     now: Timestamp,
     partitions: &[PartitionLagEntry<'_>],
-    trend: &LagTrend,
+    recent: &GroupLagHistory,
+    has_members: bool,
     history: &[LagSeries],
 ) -> Value {
     let mut total = TotalLag::default();
@@ -128,7 +130,7 @@ pub fn detailed_report(
     let mut report = total_to_json(&total);
     report.insert("at_ms".to_owned(), json!(now.0));
     report.insert("partitions".to_owned(), Value::Array(partitions.iter().map(partition_json).collect()));
-    report.insert("trend".to_owned(), trend_to_json(trend));
+    report.insert("trend".to_owned(), trend_to_json(&recent.trend(now, &total, has_members)));
     report.insert("most_lagging".to_owned(), json!(most_lagging));
     report.insert("history".to_owned(), Value::Array(history.iter().map(of_series).collect()));
     Value::Object(report)
@@ -140,7 +142,6 @@ mod tests {
     use crate::count::{LogOffsets, PartitionLag, compute_partition_lag};
     use crate::history::GroupLagHistory;
     use crate::scan::ReadableRecords;
-    use crate::trend::LagTrend;
     use std::collections::BTreeMap;
     use types::Timestamp;
 
@@ -167,7 +168,7 @@ mod tests {
             member,
         };
         let partitions = [entry(0, 100, None), entry(1, 40, Some("b")), entry(2, 90, Some("c"))];
-        let report = detailed_report(Timestamp(2_500), &partitions, &LagTrend::from_samples(std::iter::empty()), &[]);
+        let report = detailed_report(Timestamp(2_500), &partitions, &GroupLagHistory::default(), true, &[]);
         assert_eq!((report["records"].as_u64(), report["seconds"].as_f64()), (Some(70), Some(2.5)));
         assert_eq!(
             (report["most_lagging"]["partition"].as_i64(), report["most_lagging"]["member"].as_str()),
@@ -175,21 +176,37 @@ mod tests {
         );
         assert_eq!(report["partitions"][0]["state"], "committed");
         assert!(
-            detailed_report(Timestamp(0), &partitions[..1], &LagTrend::from_samples(std::iter::empty()), &[])["most_lagging"]
+            detailed_report(Timestamp(0), &partitions[..1], &GroupLagHistory::default(), true, &[])["most_lagging"]
                 .is_null()
         );
     }
 
     #[test]
+    fn commit_after_the_last_sample_ends_a_stall() {
+        let mut history = GroupLagHistory::default();
+        for minute in 0..3 {
+            let topics = BTreeMap::from([("rides".into(), vec![lag_for_committed_offset(40)])]);
+            history.record_sample(Timestamp(minute * 60_000), &topics);
+        }
+        let state_at = |committed| {
+            let count = lag_for_committed_offset(committed);
+            let entry =
+                PartitionLagEntry { topic: "rides", partition: 0, committed: None, log: None, count, member: None };
+            detailed_report(Timestamp(130_000), &[entry], &history, true, &[])["trend"]["state"].clone()
+        };
+        assert_eq!([40, 41, 100].map(state_at), ["stalled", "falling_behind", "caught_up"]);
+    }
+
+    #[test]
     fn unauthorized_topic_is_omitted() {
         let mut history = GroupLagHistory::default();
-        assert!(summary_report(&history, &|_| true).is_none());
+        assert!(summary_report(&history, true, &|_| true).is_none());
         let topics = [("rides", 40), ("secret", 10)]
             .map(|(topic, committed)| (topic.into(), vec![lag_for_committed_offset(committed)]));
         history.record_sample(Timestamp(60_000), &BTreeMap::from(topics));
-        let all = summary_report(&history, &|_| true).expect("the history should have a sample");
+        let all = summary_report(&history, true, &|_| true).expect("the history should have a sample");
         assert_eq!((all["records"].as_u64(), all["recent"]["records"][0].as_u64()), (Some(150), Some(150)));
-        let some = summary_report(&history, &|topic| topic == "rides").expect("the history should have a sample");
+        let some = summary_report(&history, true, &|topic| topic == "rides").expect("the history should have a sample");
         assert_eq!((some["records"].as_u64(), some["topics"].as_array().map(Vec::len)), (Some(60), Some(1)));
         assert!(some["recent"].is_null() && !some.to_string().contains("secret"));
     }

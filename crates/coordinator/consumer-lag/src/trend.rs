@@ -1,4 +1,9 @@
-//! Derives a group's lag trend from the last few minutes of samples.
+//! Derives a group's lag trend from the last few minutes of samples, and from its committed offsets.
+//!
+//! Only committed offsets show whether a group is stalled. Time lag does not: a group that works through records which
+//! were written in one burst has a time lag that grows by one second per second, like a group that consumes nothing.
+
+use types::Timestamp;
 
 /// Number of recent per-minute samples used.
 const WINDOW_MINUTES: usize = 10;
@@ -7,8 +12,9 @@ const MIN_SAMPLES: usize = 3;
 /// A group counts as keeping up if its oldest unread record is less than this many milliseconds old. The threshold
 /// allows for the delays caused by batching and by committing offsets.
 const KEEPING_UP_MAX_LAG_MS: u64 = 10_000;
-/// A group counts as stalled if its time lag grows by at least this many seconds per second of elapsed time.
-const STALLED_MIN_LAG_GROWTH_RATE: f64 = 0.95;
+/// A group counts as stalled after this many milliseconds with lag and without committed progress. This is two sample
+/// intervals, less a margin for a late sample.
+const STALLED_AFTER_MS: i64 = 115_000;
 /// Lag counts as steady if it changes by less than this fraction per minute.
 const STEADY_MAX_CHANGE_PER_MINUTE: f64 = 0.002;
 /// Longest catch-up estimate that is reported, in seconds. Estimates beyond a month are meaningless.
@@ -41,10 +47,57 @@ pub enum TrendDirection {
     },
     /// The lag is neither growing nor shrinking.
     Steady,
-    /// The lag is growing.
+    /// The group is slow: its lag is growing, but it is not stalled.
     FallingBehind,
-    /// The group is not consuming at all.
-    Stalled,
+    /// The group has members and lag, but its committed offsets do not change.
+    Stalled {
+        /// For how many seconds this has been observed.
+        seconds: f64,
+    },
+    /// The group has lag and no members, and has not recently committed progress. A consumer that assigns itself
+    /// partitions is not a member, but commits.
+    Abandoned,
+}
+
+/// Tracks when a group's committed offsets change.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct CommitProgress {
+    position: Option<u64>,
+    /// When a change of the position was last observed.
+    changed_at: Option<Timestamp>,
+    /// Since when the group has had lag at its current position.
+    lagging_since: Option<Timestamp>,
+}
+
+/// What a group's consumers are doing.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ConsumerActivity {
+    has_members: bool,
+    has_recent_progress: bool,
+    /// For how long the group has had lag without committed progress, in ms.
+    lagging_without_progress_ms: i64,
+}
+
+impl CommitProgress {
+    /// Records a group's position and its lag in records, which is `None` if unknown.
+    pub(crate) fn observe(&mut self, now: Timestamp, position: u64, lag_records: Option<u64>) {
+        let Some(lag_records) = lag_records else {
+            self.lagging_since = None;
+            return;
+        };
+        if self.position.replace(position).is_some_and(|previous| previous != position) {
+            (self.changed_at, self.lagging_since) = (Some(now), None);
+        }
+        self.lagging_since = (lag_records > 0).then(|| self.lagging_since.unwrap_or(now).min(now));
+    }
+
+    pub(crate) fn activity(&self, now: Timestamp, has_members: bool) -> ConsumerActivity {
+        ConsumerActivity {
+            has_members,
+            has_recent_progress: self.changed_at.is_some_and(|at| now.0 - at.0 < STALLED_AFTER_MS),
+            lagging_without_progress_ms: self.lagging_since.map_or(0, |since| now.0 - since.0),
+        }
+    }
 }
 
 impl TrendDirection {
@@ -58,15 +111,19 @@ impl TrendDirection {
             TrendDirection::CatchingUp { .. } => "catching_up",
             TrendDirection::Steady => "steady",
             TrendDirection::FallingBehind => "falling_behind",
-            TrendDirection::Stalled => "not_reading",
+            TrendDirection::Stalled { .. } => "stalled",
+            TrendDirection::Abandoned => "abandoned",
         }
     }
 }
 
 impl LagTrend {
-    /// Computes the trend from (minute, lag) samples, oldest first.
-    #[must_use]
-    pub fn from_samples(samples: impl DoubleEndedIterator<Item = (i64, LagMeasurement)>) -> LagTrend {
+    /// Computes the trend from (minute, lag) samples, oldest first, and from the group's current lag and activity.
+    pub(crate) fn new(
+        samples: impl DoubleEndedIterator<Item = (i64, LagMeasurement)>,
+        current: LagMeasurement,
+        activity: ConsumerActivity,
+    ) -> LagTrend {
         let mut last: Vec<(i64, LagMeasurement)> = samples.rev().take(WINDOW_MINUTES).collect();
         last.reverse();
         let records = least_squares_slope(last.iter().filter_map(|(at, measure)| Some((*at, measure.records? as f64))));
@@ -77,15 +134,18 @@ impl LagTrend {
             records_per_minute: records.unwrap_or(0.0),
             lag_seconds_per_minute: seconds.unwrap_or(0.0),
         };
-        let newest = last.last().map(|(_, measure)| *measure).unwrap_or_default();
-        let (Some(left), Some(by_records)) = (newest.records, records) else { return trend(TrendDirection::Unknown) };
-        let by_clock = seconds.unwrap_or(0.0);
+        let Some(left) = current.records else { return trend(TrendDirection::Unknown) };
+        let (by_records, by_clock) = (records.unwrap_or(0.0), seconds.unwrap_or(0.0));
         trend(if left == 0 {
             TrendDirection::CaughtUp
-        } else if newest.time_lag_ms.is_some_and(|waiting| waiting < KEEPING_UP_MAX_LAG_MS) {
+        } else if !activity.has_members && !activity.has_recent_progress {
+            TrendDirection::Abandoned
+        } else if activity.lagging_without_progress_ms >= STALLED_AFTER_MS {
+            TrendDirection::Stalled { seconds: activity.lagging_without_progress_ms as f64 / 1e3 }
+        } else if current.time_lag_ms.is_some_and(|waiting| waiting < KEEPING_UP_MAX_LAG_MS) {
             TrendDirection::KeepingUp
-        } else if by_clock >= 60.0 * STALLED_MIN_LAG_GROWTH_RATE {
-            TrendDirection::Stalled
+        } else if records.is_none() {
+            TrendDirection::Unknown
         } else if -by_records > left as f64 * STEADY_MAX_CHANGE_PER_MINUTE {
             let seconds = left as f64 / -by_records * 60.0;
             if seconds > MAX_CATCH_UP_SECS { TrendDirection::Steady } else { TrendDirection::CatchingUp { seconds } }
@@ -111,7 +171,10 @@ impl LagTrend {
             TrendDirection::FallingBehind => {
                 format!("is falling behind by {:.0} records per minute", self.records_per_minute)
             }
-            TrendDirection::Stalled => "is stalled".to_owned(),
+            TrendDirection::Stalled { seconds } => {
+                format!("is stalled: it has committed no progress for {}", format_duration(seconds))
+            }
+            TrendDirection::Abandoned => "has no members".to_owned(),
         }
     }
 }
@@ -150,27 +213,36 @@ pub struct LagMeasurement {
 
 #[cfg(test)]
 mod tests {
-    use super::{LagTrend, format_duration};
-    use crate::trend::LagMeasurement;
+    use super::{CommitProgress, LagMeasurement, LagTrend, Timestamp, format_duration};
 
-    /// Returns the description of the trend for ten minutes of samples. `records` and `seconds` define the record lag
-    /// and the time lag, each as (initial value, change per minute).
-    fn trend_text(records: (i64, i64), seconds: (i64, i64)) -> String {
-        let at = |(from, by): (i64, i64), minute: i64| u64::try_from(from + by * minute).ok();
-        let sample = |minute: i64| {
-            (
-                minute,
-                LagMeasurement { records: at(records, minute), time_lag_ms: at(seconds, minute).map(|s| s * 1_000) },
-            )
+    /// A value as (initial value, change per minute).
+    type Linear = (i64, i64);
+
+    /// Returns the description of the trend after `minutes` samples of the record lag, the time lag in seconds and the
+    /// committed offset.
+    fn trend_after(minutes: i64, has_members: bool, [records, seconds, committed]: [Linear; 3]) -> String {
+        let at = |(from, by): Linear, minute: i64| u64::try_from(from + by * minute).ok();
+        let lag = |minute: i64| LagMeasurement {
+            records: at(records, minute),
+            time_lag_ms: at(seconds, minute).map(|seconds| seconds * 1_000),
         };
-        LagTrend::from_samples((0..10).map(sample)).describe()
+        let mut progress = CommitProgress::default();
+        for minute in 0..minutes {
+            progress.observe(Timestamp(minute * 60_000), at(committed, minute).unwrap(), lag(minute).records);
+        }
+        let activity = progress.activity(Timestamp((minutes - 1) * 60_000), has_members);
+        LagTrend::new((0..minutes).map(|minute| (minute, lag(minute))), lag(minutes - 1), activity).describe()
+    }
+
+    /// Returns the description of the trend after ten minutes in which the group has members and commits.
+    fn trend_text(records: Linear, seconds: Linear) -> String {
+        trend_after(10, true, [records, seconds, (0, 100)])
     }
 
     #[test]
     fn trend_text_describes_each_direction() {
         assert_eq!(trend_text((2_100, -100), (600, -10)), "will catch up in about 12 minutes");
         assert_eq!(trend_text((1_000, 50), (60, 3)), "is falling behind by 3 s per minute");
-        assert_eq!(trend_text((1_000, 0), (60, 60)), "is stalled");
         assert_eq!(trend_text((1_000, 0), (60, 0)), "has a steady lag");
         assert_eq!(trend_text((0, 0), (0, 0)), "is caught up");
         assert_eq!(trend_text((500, 10), (3, 0)), "is keeping up");
@@ -179,8 +251,38 @@ mod tests {
             "is falling behind by 10 records per minute",
             "without a time lag, the trend should use records"
         );
-        let two = [(0, LagMeasurement { records: Some(9), time_lag_ms: Some(99_000) }); 2];
-        assert_eq!(LagTrend::from_samples(two.into_iter()).describe(), "has no trend yet");
+        assert_eq!(trend_after(2, true, [(9, 0), (99, 0), (0, 0)]), "has no trend yet");
+    }
+
+    /// Regression test: a group was called stalled whenever its time lag grew about as fast as the clock.
+    #[test]
+    fn group_that_commits_is_not_stalled() {
+        assert_eq!(trend_text((2_100, -100), (10_800, 60)), "will catch up in about 12 minutes");
+        assert_eq!(trend_text((1_000, 5_000), (60, 59)), "is falling behind by 59 s per minute");
+    }
+
+    #[test]
+    fn group_with_lag_and_no_committed_progress_is_stalled_whatever_its_time_lag() {
+        for seconds in [(60, 60), (3_600, 0), (0, 0), (-1, 0)] {
+            let text = trend_after(10, true, [(1_000, 0), seconds, (7, 0)]);
+            assert_eq!(text, "is stalled: it has committed no progress for 9 minutes", "{seconds:?}");
+        }
+        assert_eq!(trend_after(10, true, [(0, 0), (0, 0), (7, 0)]), "is caught up");
+    }
+
+    #[test]
+    fn group_without_members_is_abandoned_unless_it_commits() {
+        assert_eq!(trend_after(1, false, [(5, 0), (60, 60), (7, 0)]), "has no members");
+        assert_eq!(trend_after(10, false, [(5, 0), (3, 0), (7, 100)]), "is keeping up");
+        assert_eq!(trend_after(1, false, [(0, 0), (0, 0), (7, 0)]), "is caught up");
+    }
+
+    #[test]
+    fn idle_time_without_lag_does_not_count_as_stalled() {
+        let mut progress = CommitProgress::default();
+        progress.observe(Timestamp(0), 7, Some(0));
+        progress.observe(Timestamp(600_000), 7, Some(1));
+        assert_eq!(progress.activity(Timestamp(600_000), true).lagging_without_progress_ms, 0);
     }
 
     #[test]

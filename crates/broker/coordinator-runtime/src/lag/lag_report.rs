@@ -4,7 +4,7 @@ use super::{count, log};
 use crate::Coordinators;
 use crate::coordinators::GroupCoordinator;
 use consumer_lag::report::{self, PartitionLagEntry};
-use consumer_lag::{LagHistoryChunk, LagTrend};
+use consumer_lag::{GroupLagHistory, LagHistoryChunk};
 use protocol::custom_tagged_fields::GROUP_LAG;
 use protocol::wire::UnknownTags;
 use serde_json::{Value, json};
@@ -51,9 +51,16 @@ impl LagReportOptions {
 
 /// Returns a group's latest lag sample as JSON, or `None` if there is no sample yet. Topics that the caller may not
 /// describe are omitted.
-pub fn encode_latest_sample(coordinators: &Coordinators, may_know: DescribeFilter<'_>, group: &str) -> Option<Vec<u8>> {
-    let report =
-        coordinators.lag_histories.with_history(group, |history| report::summary_report(history, &may_know)).flatten();
+pub fn encode_latest_sample(
+    coordinators: &Coordinators,
+    may_know: DescribeFilter<'_>,
+    group: &str,
+    has_members: bool,
+) -> Option<Vec<u8>> {
+    let report = coordinators
+        .lag_histories
+        .with_history(group, |history| report::summary_report(history, has_members, &may_know))
+        .flatten();
     report.map(|report| report.to_string().into_bytes())
 }
 
@@ -97,17 +104,19 @@ async fn build_lag_report(
         })
         .collect();
     let now = coordinators.context.clock.wall_time();
-    let cached =
-        coordinators.lag_histories.with_history(group, |history| (history.trend(), history.open_chunks().to_vec()));
-    let (trend, mut chunks) = cached.unwrap_or_else(|| (LagTrend::from_samples(std::iter::empty()), Vec::new()));
+    let mut recent = coordinators.lag_histories.with_history(group, GroupLagHistory::clone).unwrap_or_default();
     let mut history = Vec::new();
     if options.history_ms > 0 {
+        let mut chunks = recent.open_chunks().to_vec();
         chunks.extend(read_stored_chunks(coordinators, group).await);
         history = consumer_lag::history::build_series(&chunks, now.0, options.history_ms, options.topic.as_deref());
         history.retain(|series| may_know(&series.topic));
     }
-    let trend = if hidden == 0 { trend } else { LagTrend::from_samples(std::iter::empty()) };
-    let mut report = report::detailed_report(now, &partitions, &trend, &history);
+    if hidden > 0 {
+        // The recent totals include the hidden topics.
+        recent = GroupLagHistory::default();
+    }
+    let mut report = report::detailed_report(now, &partitions, &recent, reading.members > 0, &history);
     if hidden > 0 {
         // Report how many topics were hidden because the caller may not describe them. Kafka omits such topics
         // silently, so a user who resets "all" offsets misses some without knowing.

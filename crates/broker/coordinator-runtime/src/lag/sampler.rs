@@ -64,6 +64,14 @@ struct GroupToSample {
 }
 
 impl GroupLagHistories {
+    /// Returns the total lag, in records, in the latest samples of the groups that this node coordinates.
+    pub fn total_records(&self) -> u64 {
+        let state = self.0.lock();
+        let groups = state.shards.values().flat_map(|shard| shard.groups.values());
+        let topics = groups.flat_map(|history| history.last_sample().topics.values());
+        topics.filter_map(|topic| topic.lag.records).fold(0, u64::saturating_add)
+    }
+
     /// Calls `see` with a group's history, if this node has one.
     pub(super) fn with_history<T>(&self, group: &str, see: impl FnOnce(&GroupLagHistory) -> T) -> Option<T> {
         let state = self.0.lock();

@@ -14,6 +14,7 @@ use apis::api::{DelayedFollowerFetches, FetchSessions};
 use apis::authentication::{Authentication, token_key};
 use apis::request::authorization::Authorization;
 use apis::request::client_telemetry::ClientTelemetryStore;
+use apis::request::sample_history::SampleHistory;
 use config::{Endpoint, Listener, NodeConfig};
 use controller::{Controller, DelegationTokenConfig, LogReport, Settings};
 use coordinator_runtime::coordinators::markers::PendingTxnMarkers;
@@ -177,6 +178,7 @@ fn assemble_node(
         recently_fenced_brokers: policies.recently_fenced,
         schemas: OnceLock::new(),
         sql_server_url: OnceLock::new(),
+        sample_history: SampleHistory::default(),
     });
     Ok(UnstartedNode { broker, addresses, sockets, connection_quotas: policies.quotas, registration, is_cluster })
 }

@@ -8,6 +8,7 @@ use log_dirs::{DiskWriter, LogDirHandle};
 use node_context::{DynamicConfig, lifecycle_stage};
 use partition::IsrChecker;
 use partition::flush::checkpoint_high_watermarks;
+use protocol::broker_history::BrokerSample;
 use raft_runtime::SnapshotConfig;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -40,6 +41,28 @@ pub(crate) fn remove_deleted_files(broker: &Broker, should_continue: &dyn Fn() -
 /// checkpoint stays valid.
 fn can_checkpoint(handle: &LogDirHandle) -> bool {
     handle.space_budget.has_space(DiskWriter::PeriodicCheckpoint, 0)
+}
+
+/// Reads the counters and gauges of the broker's sample history.
+fn take_sample(broker: &Broker, wall: Timestamp) -> BrokerSample {
+    const PRODUCE_API_KEY: usize = 0;
+    let metrics = &broker.context.metrics;
+    let online_dirs = broker.replica_manager.log_dirs.iter().filter(|handle| !handle.is_offline());
+    let disks = online_dirs.filter_map(|handle| handle.maintenance.track(|| handle.disk_space()));
+    let used_fractions = disks.map(|disk| 1.0 - disk.usable_bytes as f64 / disk.total_bytes.max(1) as f64);
+    BrokerSample {
+        at_ms: wall.0,
+        bytes_in: metrics.produced_bytes.get(),
+        bytes_out: metrics.fetched_bytes.get(),
+        records_in: metrics.produced_records.get(),
+        records_out: metrics.fetched_records.get() + metrics.share_groups.deliveries.get(),
+        lag_records: broker.coordinators.lag_histories.total_records(),
+        disk_used_ppm: (used_fractions.fold(0.0, f64::max) * 1e6) as u64,
+        brokers_online: broker.context.image().brokers().filter(|broker| !broker.is_fenced()).count() as u64,
+        // The counts wrap around, and readers use only their differences.
+        produce_latency: metrics.request_latency_counts(PRODUCE_API_KEY).map(|count| count as u32),
+        fetch_latency: metrics.consumer_fetch_latency_counts().map(|count| count as u32),
+    }
 }
 
 /// The state of the housekeeping thread.
@@ -96,6 +119,9 @@ impl HousekeepingState {
             self.broker.context.quorum.republish_topics(creatable);
         }
         self.broker.authorization.audit.flush(false);
+        if !self.is_starting && self.broker.sample_history.is_due(wall.0) {
+            self.broker.sample_history.record(take_sample(&self.broker, wall));
+        }
         let dirs = self.broker.replica_manager.log_dirs.iter();
         let evictions = dirs.map(|handle| handle.dir.disk().take_segment_evictions());
         self.broker.context.metrics.limits.record(HardLimit::OpenSegments, evictions.sum());

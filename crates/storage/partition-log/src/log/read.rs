@@ -27,6 +27,9 @@ pub struct SegmentSlice {
     /// The file position at which data recently written by this process starts. Data from this position onward is
     /// assumed to be in the page cache, so no system call is needed to check that.
     pub page_cache_start_position: u64,
+    /// The approximate number of records, for statistics. It assumes that every offset is a record, and that the
+    /// readable records of the segment have the same size.
+    pub estimated_records: u64,
 }
 
 /// The result of a timestamp lookup.
@@ -73,7 +76,13 @@ impl Log {
                     continue;
                 }
                 let file = self.segments[at].reader(disk.as_ref(), &self.partition_dir)?;
-                return Ok(SegmentSlice { file, position: 0, len: 0, page_cache_start_position: 0 });
+                return Ok(SegmentSlice {
+                    file,
+                    position: 0,
+                    len: 0,
+                    page_cache_start_position: 0,
+                    estimated_records: 0,
+                });
             };
             let end = if next_base.map_or(upper >= self.log_end, |base| upper >= base) {
                 segment.size
@@ -89,11 +98,13 @@ impl Log {
                 _ => 0,
             };
             let file = segment.reader(disk.as_ref(), &self.partition_dir)?;
+            let available_offsets = next_base.map_or(upper, |base| base.min(upper)).0 - first.header.base_offset.0;
             return Ok(SegmentSlice {
                 file,
                 position: first.position,
                 len,
                 page_cache_start_position: segment.page_cache_start_position(next_base.is_none()),
+                estimated_records: (available_offsets as f64 * len as f64 / available.max(1) as f64) as u64,
             });
         }
     }

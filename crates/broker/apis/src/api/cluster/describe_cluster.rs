@@ -4,8 +4,9 @@
 use crate::Broker;
 use crate::request::authorization::SQL_TOPIC;
 use crate::request::caller::Caller;
+use authorizer::{Operation, Resource};
 use network::Reply;
-use protocol::custom_tagged_fields::{NODE_VERSION_TAG, SQL_SERVER_TAG};
+use protocol::custom_tagged_fields::{BROKER_HISTORY_TAG, NODE_VERSION_TAG, SQL_SERVER_TAG};
 use protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use protocol::messages::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};
 use protocol::wire::UnknownTags;
@@ -63,12 +64,12 @@ pub(crate) fn handle(broker: &Broker, caller: &Caller, request: &DescribeCluster
                 ..DescribeClusterBroker::default()
             })
             .collect(),
-        unknown_tags: requested_tags(broker, request),
+        unknown_tags: requested_tags(broker, caller, request),
         ..DescribeClusterResponse::default()
     })
 }
 
-fn requested_tags(broker: &Broker, request: &DescribeClusterRequest) -> UnknownTags {
+fn requested_tags(broker: &Broker, caller: &Caller, request: &DescribeClusterRequest) -> UnknownTags {
     let mut tags = UnknownTags::default();
     if request.unknown_tags.get(SQL_SERVER_TAG).is_some() {
         let mut value = vec![u8::from(broker.context.image().topics().by_name(SQL_TOPIC).is_some())];
@@ -77,6 +78,11 @@ fn requested_tags(broker: &Broker, request: &DescribeClusterRequest) -> UnknownT
     }
     if request.unknown_tags.get(NODE_VERSION_TAG).is_some() {
         tags.push(NODE_VERSION_TAG, env!("CARGO_PKG_VERSION").into());
+    }
+    if let Some(period_ms) = request.unknown_tags.get(BROKER_HISTORY_TAG).and_then(<[u8]>::first_chunk) {
+        let is_allowed = caller.is_authorized(Operation::Describe, Resource::CLUSTER);
+        let history = is_allowed.then(|| broker.sample_history.last(i64::from_be_bytes(*period_ms)).encode());
+        tags.push(BROKER_HISTORY_TAG, history.unwrap_or_default());
     }
     tags
 }

@@ -46,10 +46,10 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
         if !caller.is_authorized(Operation::Describe, Resource::CLUSTER) {
             response.groups.retain(|group| caller.is_authorized(Operation::Describe, Resource::group(&group.group_id)));
         }
+        let may_know = |topic: &str| caller.can_describe(topic);
         for group in response.groups.iter_mut().filter(|_| with_lag) {
-            if let Some(report) =
-                lag::encode_latest_sample(&coordinators, &|topic| caller.can_describe(topic), &group.group_id)
-            {
+            let has_members = !group.group_state.eq_ignore_ascii_case("empty");
+            if let Some(report) = lag::encode_latest_sample(&coordinators, &may_know, &group.group_id, has_members) {
                 group.unknown_tags.push(GROUP_LAG, report);
             }
         }

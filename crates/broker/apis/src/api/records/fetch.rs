@@ -12,6 +12,7 @@ use protocol::messages::fetch_request::FetchRequest;
 use replica_fetcher::{ReplicationRole, THROTTLED_FETCH_BYTES_MAX};
 use replication::{FetchPurpose, SessionTopic};
 use std::sync::Arc;
+use std::time::Duration;
 use types::{ApiError, MonotonicTime, NodeId, Offset};
 
 mod followers;
@@ -40,14 +41,18 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchReque
     if let Some(follower) = plan.follower.filter(|_| is_nudge) {
         followers::complete_delayed_fetches(broker, follower.node);
     }
+    let started = broker.context.clock.monotonic();
     let attempt = FetchAttempt::run(broker, &plan, Vec::new(), &[]);
     if attempt.can_complete(&plan) && !attempt.is_tiered {
-        return match response::encode(broker, caller, &plan, attempt) {
+        let response = response::encode(broker, caller, &plan, attempt);
+        record_latency(broker, &plan, started, Duration::ZERO);
+        return match response {
             Ok(outgoing) => Reply::Ready(outgoing),
             Err(reason) => Reply::Close(reason.into()),
         };
     }
-    let deadline = broker.context.clock.monotonic().plus_millis(i64::from(plan.max_wait_ms));
+    let wait_started = broker.context.clock.monotonic();
+    let deadline = wait_started.plus_millis(i64::from(plan.max_wait_ms));
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     // Register the delayed fetch now, before the future is first polled. The follower may immediately send a second,
     // empty Fetch that asks this node to complete the delayed one early. See the `followers` module.
@@ -58,10 +63,21 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchReque
             true => attempt,
             false => wait_for_bytes(&broker, &caller, &mut plan, attempt, deadline).await,
         };
+        let waited = broker.context.clock.monotonic().since(wait_started);
         let attempt = tiered::fetch_remote(&broker, caller.timers(), &plan, attempt, deadline).await;
         let response = response::encode(&broker, &caller, &plan, attempt);
+        record_latency(&broker, &plan, started, waited);
         response.inspect_err(|reason| tracing::error!(%reason, "failed to encode the Fetch response")).ok()
     }))
+}
+
+/// Records the latency of a consumer's fetch. `waited` is the time spent waiting for new records, which the consumer
+/// has asked for and which is therefore not latency.
+fn record_latency(broker: &Broker, plan: &FetchPlan, started: MonotonicTime, waited: Duration) {
+    if plan.is_consumer {
+        let elapsed = broker.context.clock.monotonic().since(started);
+        broker.context.metrics.consumer_fetch_seconds.local().observe(elapsed.saturating_sub(waited));
+    }
 }
 
 /// The result of reading each partition of a Fetch request once.

@@ -42,7 +42,7 @@ pub(super) fn encode(
         response.unknown_tags = UnknownTags::single(FETCH_PURPOSE_TAG, Vec::new());
     }
     let (mut files, mut leaders) = (Vec::new(), BTreeSet::new());
-    let mut bytes = 0;
+    let (mut bytes, mut records) = (0, 0);
     for ((target, outcome), is_included) in plan.targets.iter().zip(attempt.outcomes).zip(included) {
         let traffic =
             target.partition.as_ref().ok().filter(|_| plan.is_consumer).map(|partition| &partition.topic_traffic_stats);
@@ -54,6 +54,7 @@ pub(super) fn encode(
             Ok(read) => {
                 if let Some(traffic) = traffic {
                     bytes += read.len();
+                    records += read.slice.as_ref().map_or(0, |slice| slice.estimated_records);
                     traffic.fetched_bytes.add(read.len() as u64);
                 }
                 partition_data(broker, caller, target, read, &mut files)?
@@ -71,6 +72,7 @@ pub(super) fn encode(
         response.node_endpoints = node_endpoints(broker, caller, &leaders);
     }
     broker.context.metrics.fetched_bytes.add(bytes as u64);
+    broker.context.metrics.fetched_records.add(records);
     let encoded = caller.encode(&response, files)?;
     Ok(OutgoingResponse { is_inter_broker: plan.follower.is_some(), ..encoded })
 }

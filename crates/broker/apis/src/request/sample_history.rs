@@ -1,0 +1,86 @@
+//! The samples of this broker's traffic, latency, lag and disk usage that the console's overview draws.
+//!
+//! The samples are kept in memory only, at three resolutions, and take at most about 130 kB. Sampling reads counters
+//! that requests update anyway.
+
+use parking_lot::Mutex;
+use protocol::broker_history::{BrokerHistory, BrokerSample};
+use std::collections::VecDeque;
+
+/// The step and the retention of each resolution, in ms, finest first. Each step is a multiple of the first.
+const RESOLUTIONS: [(i64, i64); 3] = [(5_000, 900_000), (20_000, 3_600_000), (300_000, 86_400_000)];
+
+/// A broker's recent samples.
+#[derive(Default)]
+pub struct SampleHistory(Mutex<[SampleRing; RESOLUTIONS.len()]>);
+
+#[derive(Default)]
+struct SampleRing {
+    samples: VecDeque<BrokerSample>,
+    /// The lowest number of online brokers since the last sample, so that a coarse ring shows short outages.
+    min_brokers_online: Option<u64>,
+}
+
+impl SampleRing {
+    fn is_due(&self, now_ms: i64, step_ms: i64) -> bool {
+        self.samples.back().is_none_or(|last| last.at_ms / step_ms != now_ms / step_ms)
+    }
+}
+
+impl SampleHistory {
+    /// Returns whether a sample should be taken at `now_ms`, in ms since the Unix epoch.
+    pub fn is_due(&self, now_ms: i64) -> bool {
+        self.0.lock()[0].is_due(now_ms, RESOLUTIONS[0].0)
+    }
+
+    /// Adds a sample to each resolution that has none for the sample's step yet.
+    pub fn record(&self, sample: BrokerSample) {
+        for (ring, (step_ms, retention_ms)) in self.0.lock().iter_mut().zip(RESOLUTIONS) {
+            let brokers_online = sample.brokers_online.min(ring.min_brokers_online.take().unwrap_or(u64::MAX));
+            if !ring.is_due(sample.at_ms, step_ms) {
+                ring.min_brokers_online = Some(brokers_online);
+                continue;
+            }
+            // This also drops samples from the future, which exist if the clock has moved backward.
+            let step = sample.at_ms / step_ms;
+            ring.samples.retain(|old| (step - retention_ms / step_ms..step).contains(&(old.at_ms / step_ms)));
+            ring.samples.push_back(BrokerSample { brokers_online, ..sample });
+        }
+    }
+
+    /// Returns the samples of the last `period_ms`, at the finest resolution that is retained for so long.
+    pub(crate) fn last(&self, period_ms: i64) -> BrokerHistory {
+        let covering = RESOLUTIONS.iter().position(|(_, retention_ms)| *retention_ms >= period_ms);
+        let index = covering.unwrap_or(RESOLUTIONS.len() - 1);
+        let step_ms = RESOLUTIONS[index].0;
+        let rings = self.0.lock();
+        let all = &rings[index].samples;
+        // A rate needs the sample before the period too.
+        let count = usize::try_from(period_ms / step_ms + 1).unwrap_or(0);
+        let samples = all.iter().skip(all.len().saturating_sub(count)).copied().collect();
+        BrokerHistory { step_ms, latency_bounds_us: telemetry::BUCKET_BOUNDS_US, samples }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BrokerSample, SampleHistory};
+
+    const DAY_MS: i64 = 86_400_000;
+
+    #[test]
+    fn history_is_bounded_and_coarse_samples_show_a_short_outage() {
+        let history = SampleHistory::default();
+        for at_ms in (0..2 * DAY_MS).step_by(5_000) {
+            let brokers_online = if at_ms == 2 * DAY_MS - 595_000 { 2 } else { 3 };
+            history.record(BrokerSample { at_ms, brokers_online, ..BrokerSample::default() });
+        }
+        let sizes =
+            [900_000, 3_600_000, DAY_MS / 4, i64::MAX, -DAY_MS].map(|period| history.last(period).samples.len());
+        assert_eq!(sizes, [181, 181, 73, 289, 0]);
+        assert_eq!(history.last(DAY_MS).samples.iter().filter(|sample| sample.brokers_online == 2).count(), 1);
+        assert!(!history.is_due(2 * DAY_MS - 1) && history.is_due(2 * DAY_MS));
+        history.record(BrokerSample::default());
+        assert_eq!(history.last(DAY_MS).samples.len(), 1, "samples from the future should be dropped");
+    }
+}

@@ -1,0 +1,126 @@
+//! A broker's recent traffic, latency, lag and disk usage, which is the value of
+//! [`BROKER_HISTORY_TAG`](crate::custom_tagged_fields::BROKER_HISTORY_TAG).
+//!
+//! The encoding uses Kafka's primitive types: the step as an INT64, the latency bucket bounds as INT64, and then the
+//! samples, oldest first. A sample is the fields of [`BrokerSample`] in declaration order.
+
+use crate::wire::Reader;
+
+/// The number of buckets in a latency histogram. The last bucket has no upper bound.
+pub const LATENCY_BUCKETS: usize = 15;
+
+/// The number of requests in each latency bucket since the broker started, modulo 2^32.
+pub type LatencyCounts = [u32; LATENCY_BUCKETS];
+
+/// A broker's counters and gauges at one time. Counters start at 0 when the broker starts, as does its history.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BrokerSample {
+    /// When the sample was taken, in ms since the Unix epoch.
+    pub at_ms: i64,
+    /// Bytes of record batches appended for producers.
+    pub bytes_in: u64,
+    /// Bytes of record batches sent to consumers.
+    pub bytes_out: u64,
+    /// Records appended for producers.
+    pub records_in: u64,
+    /// Records sent to consumers. This is an estimate, because the broker does not parse the batches that it sends.
+    pub records_out: u64,
+    /// The total lag, in records, of the groups that the broker coordinates.
+    pub lag_records: u64,
+    /// The used fraction of the broker's fullest disk, in parts per million.
+    pub disk_used_ppm: u64,
+    /// The lowest number of unfenced brokers that this broker has seen since the previous sample.
+    pub brokers_online: u64,
+    /// Produce requests, by the time from arrival to response.
+    pub produce_latency: LatencyCounts,
+    /// Consumer fetches, by the time to prepare the response, without the wait for new records.
+    pub fetch_latency: LatencyCounts,
+}
+
+/// A broker's samples for a period.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BrokerHistory {
+    /// The interval between samples, in ms. A sample is taken soon after each multiple of the step.
+    pub step_ms: i64,
+    /// The upper bounds of the latency buckets, in microseconds.
+    pub latency_bounds_us: [u64; LATENCY_BUCKETS - 1],
+    /// The samples, oldest first.
+    pub samples: Vec<BrokerSample>,
+}
+
+impl BrokerHistory {
+    /// Encodes the history as the value of a tagged field.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let mut bytes = self.step_ms.to_be_bytes().to_vec();
+        bytes.extend(self.latency_bounds_us.into_iter().flat_map(u64::to_be_bytes));
+        for sample in &self.samples {
+            bytes.extend(sample.at_ms.to_be_bytes());
+            let counters = [sample.bytes_in, sample.bytes_out, sample.records_in, sample.records_out];
+            let gauges = [sample.lag_records, sample.disk_used_ppm, sample.brokers_online];
+            bytes.extend(counters.into_iter().chain(gauges).flat_map(u64::to_be_bytes));
+            bytes.extend(sample.produce_latency.into_iter().chain(sample.fetch_latency).flat_map(u32::to_be_bytes));
+        }
+        bytes
+    }
+
+    /// Decodes a history. Returns `None` if it is malformed.
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<BrokerHistory> {
+        let reader = &mut Reader::new(bytes);
+        let step_ms = reader.i64().ok().filter(|step_ms| *step_ms > 0)?;
+        let latency_bounds_us = read_array(reader, u64::from_be_bytes)?;
+        let mut samples = Vec::new();
+        while reader.remaining() > 0 {
+            let at_ms = reader.i64().ok().filter(|at_ms| *at_ms >= 0)?;
+            let [bytes_in, bytes_out, records_in, records_out] = read_array(reader, u64::from_be_bytes)?;
+            let [lag_records, disk_used_ppm, brokers_online] = read_array(reader, u64::from_be_bytes)?;
+            samples.push(BrokerSample {
+                at_ms,
+                bytes_in,
+                bytes_out,
+                records_in,
+                records_out,
+                lag_records,
+                disk_used_ppm,
+                brokers_online,
+                produce_latency: read_array(reader, u32::from_be_bytes)?,
+                fetch_latency: read_array(reader, u32::from_be_bytes)?,
+            });
+        }
+        Some(BrokerHistory { step_ms, latency_bounds_us, samples })
+    }
+}
+
+fn read_array<T, const WIDTH: usize, const LEN: usize>(
+    reader: &mut Reader<'_>,
+    from_bytes: fn([u8; WIDTH]) -> T,
+) -> Option<[T; LEN]> {
+    let (numbers, _) = reader.take(WIDTH * LEN).ok()?.as_chunks::<WIDTH>();
+    Some(std::array::from_fn(|index| from_bytes(numbers[index])))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BrokerHistory, BrokerSample};
+
+    #[test]
+    fn history_round_trips_and_truncation_is_detected() {
+        let sample = BrokerSample {
+            at_ms: 1,
+            bytes_in: 2,
+            bytes_out: 3,
+            records_in: 4,
+            records_out: 5,
+            lag_records: 6,
+            disk_used_ppm: 7,
+            brokers_online: 8,
+            produce_latency: [9; _],
+            fetch_latency: [10; _],
+        };
+        let history = BrokerHistory { step_ms: 5_000, latency_bounds_us: [11; _], samples: vec![sample; 2] };
+        let bytes = history.encode();
+        assert_eq!(BrokerHistory::decode(&bytes), Some(history));
+        assert_eq!(BrokerHistory::decode(&bytes[..bytes.len() - 1]), None);
+    }
+}
