@@ -1,67 +1,73 @@
-//! Access control page: users, ACLs, quotas, and the rule that allows or denies an operation.
+//! The Security section's API: users, ACLs and quotas.
 
-use crate::cluster::value_or_error_json;
+mod acls;
+mod quotas;
+mod users;
+
 use crate::query::Query;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
-use crate::{ConsoleService, UserContext};
-use authorizer::{Acl, AclFilter, Action, Operation, Principal, Resource, ResourceType};
+use crate::{ConsoleService, UserContext, audit};
+use authorizer::{AclFilter, Operation};
+use client::{ConfigResource, Error};
 use serde_json::{Value, json};
-use std::net::{IpAddr, Ipv4Addr};
+use types::ErrorCode;
 
-pub(crate) async fn get_access(service: &ConsoleService, ctx: &UserContext) -> HandlerResult {
-    let acl = |acl: &Acl| {
-        json!({
-            "principal": acl.principal, "host": acl.host, "permission": acl.permission.name(),
-            "operation": acl.operation.name(), "type": acl.resource_type.name(), "name": acl.name, "pattern": acl.pattern.name(),
-        })
-    };
-    let acls = ctx.admin.acls(&AclFilter::MATCH_ALL).await.map(|acls| acls.iter().map(acl).collect::<Vec<_>>().into());
-    let quotas = ctx.admin.quotas().await.map(|quotas| {
-        let quota = |(entity, values): &(client::QuotaEntity, _)| json!({"entity": entity, "values": values});
-        quotas.iter().map(quota).collect::<Vec<Value>>().into()
-    });
-    let users = ctx.admin.scram_users().await.map(|users| {
-        let user = |(name, mechanisms): &(String, Vec<String>)| json!({"name": name, "mechanisms": mechanisms});
-        users.iter().map(user).collect::<Vec<Value>>().into()
-    });
-    let names = |all: &[&'static str]| all.iter().map(|name| json!(name)).collect::<Vec<_>>();
-    let operations: Vec<&str> = Operation::ALL.iter().map(|one| one.name()).collect();
-    let types: Vec<&str> = ResourceType::ALL.iter().map(|one| one.name()).collect();
+/// Handles a GET request for `/api/access/PATH`.
+pub(crate) async fn get(service: &ConsoleService, ctx: &UserContext, path: &[&str], query: &Query) -> HandlerResult {
+    match path {
+        [] => get_access(service, ctx).await,
+        ["audit"] => audit::get_audit_log(service, ctx, query).await,
+        ["why"] => acls::explain_authorization(ctx, query).await,
+        _ => Err(HttpError::new(404, "unknown endpoint: see /api/openapi.json")),
+    }
+}
+
+/// Handles a POST or DELETE request for `/api/access/PATH`.
+pub(crate) async fn change(ctx: &UserContext, method: &str, path: &[&str], body: &Value) -> HandlerResult {
+    match (method, path) {
+        ("POST", ["users"]) => users::create_user(ctx, body).await,
+        ("POST", ["users", name]) => users::change_password(ctx, name, body).await,
+        ("DELETE", ["users", name]) => users::delete_user(ctx, name, body).await,
+        ("POST", ["acls"]) => acls::change_acls(ctx, body).await,
+        ("POST", ["quotas"]) => quotas::change_quotas(ctx, body).await,
+        _ => Err(HttpError::new(404, "unknown endpoint: see /api/openapi.json")),
+    }
+}
+
+async fn get_access(service: &ConsoleService, ctx: &UserContext) -> HandlerResult {
+    let allowed = ctx.admin.cluster_authorized_operations().await?;
+    let acls = ctx.admin.acls(&AclFilter::MATCH_ALL).await;
+    let allows_everyone = if acls.is_ok() { allows_everyone_if_no_acl(ctx).await } else { None };
+    let users = ctx.admin.scram_users().await;
     Ok(ok_json_response(&json!({
-        "users": value_or_error_json(users), "has_audit": service.settings.audit_log_path.is_some(), "acls": value_or_error_json(acls), "quotas": value_or_error_json(quotas), "operations": names(&operations), "types": names(&types),
+        "users": list_or_error(users, |(name, mechanisms)| json!({"name": name, "mechanisms": mechanisms})),
+        "acls": list_or_error(acls, acls::acl_json),
+        "quotas": list_or_error(ctx.admin.quotas().await, quotas::quota_json),
+        "operations": acls::operations_json(),
+        "roles": acls::roles_json(),
+        "allow_everyone_if_no_acl": allows_everyone,
+        "can_alter": allowed.allow(Operation::Alter),
+        "can_alter_quotas": allowed.allow(Operation::AlterConfigs),
+        "accepts_passwords": service.accepts_passwords,
+        "has_audit": service.settings.audit_log_path.is_some(),
     })))
 }
 
-/// Returns whether a broker would allow the operation described in `query`, and why.
-pub(crate) async fn explain_authorization(ctx: &UserContext, query: &Query) -> HandlerResult {
-    let needed = |name: &'static str| {
-        query.get(name).ok_or_else(|| HttpError::bad_request(format!("required query parameter `{name}` is missing")))
-    };
-    let principal = needed("principal")?;
-    let principal = match principal.contains(':') {
-        true => principal.to_owned(),
-        false => format!("User:{principal}"),
-    };
-    let principal =
-        Principal::parse(&principal).ok_or_else(|| HttpError::bad_request("the user name must not be empty"))?;
-    let operation = find_by_name(Operation::ALL, needed("operation")?, |one| one.name())?;
-    let resource_type = find_by_name(ResourceType::ALL, needed("type")?, |one| one.name())?;
-    let name = if resource_type == ResourceType::Cluster { Resource::CLUSTER.name } else { needed("name")? };
-    let host = query.get_parsed::<IpAddr>("host")?.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
-    let (authorizer, knows_super_users) = ctx.admin.build_authorizer().await?;
-    let action = Action { principal, host, operation, resource: Resource { resource_type, name } };
-    let result = authorizer.authorize(&action);
-    Ok(ok_json_response(&json!({
-        "principal": principal.to_string(), "operation": operation.name(), "resource": action.resource.to_string(),
-        "is_allowed": result.is_allowed, "reason": result.reason.to_string(),
-        "knows_super_users": knows_super_users,
-    })))
+/// Returns a broker's `allow.everyone.if.no.acl.found`, or `None` if the broker does not report it to this user.
+async fn allows_everyone_if_no_acl(ctx: &UserContext) -> Option<bool> {
+    let node = ctx.client.metadata().brokers.keys().next().copied();
+    let configs = ctx.admin.describe_configs(&ConfigResource::Broker(node)).await.ok()?;
+    configs.iter().find(|entry| entry.name == "allow.everyone.if.no.acl.found")?.value.as_deref()?.parse().ok()
 }
 
-fn find_by_name<T: Copy>(all: &[T], name: &str, name_of: fn(T) -> &'static str) -> Result<T, HttpError> {
-    let found = all.iter().find(|one| name_of(**one).eq_ignore_ascii_case(name)).copied();
-    found.ok_or_else(|| {
-        let known: Vec<&str> = all.iter().map(|one| name_of(*one)).collect();
-        HttpError::bad_request(format!("invalid value `{name}`: expected one of {}", known.join(", ")))
-    })
+/// Returns a JSON array, or an object that says why the list is unavailable, so that the other lists still show.
+fn list_or_error<T>(list: Result<Vec<T>, Error>, to_json: impl Fn(&T) -> Value) -> Value {
+    match list {
+        Ok(list) => list.iter().map(to_json).collect(),
+        Err(error) => json!({
+            "error_message": error.to_string(),
+            "is_disabled": error.code() == Some(ErrorCode::SecurityDisabled),
+            "is_denied": error.code() == Some(ErrorCode::ClusterAuthorizationFailed),
+        }),
+    }
 }

@@ -7,8 +7,8 @@ use crate::query::{Query, read_json_body};
 use crate::response::{HandlerResult, HttpError, JSON_CONTENT_TYPE, NDJSON_CONTENT_TYPE, ok_json_response};
 use crate::session::{SESSION_COOKIE, set_cookie_header};
 use crate::{
-    ConsoleService, UserContext, access, audit, cluster, configs, groups, login, offset_reset, overview, produce,
-    records, search, sql, topics,
+    ConsoleService, UserContext, access, cluster, configs, data_loss, groups, login, offset_reset, overview, produce,
+    reassignments, records, search, sql, topic_details, topics,
 };
 use auth::{Credentials, Secret};
 use http_server::{Request, ResponseWithHeaders};
@@ -19,6 +19,9 @@ use tokio::time::Instant;
 
 /// The CSRF protection header. Mutating requests must include it, with any value.
 const CSRF_HEADER: &str = "x-thalweg-console";
+
+const LIST_PARAMS: &[&str] =
+    &["find", "internal:boolean", "sort", "descending:boolean", "offset:integer", "limit:integer", "cached:boolean"];
 
 const fn get_endpoint(path: &'static str, summary: &'static str) -> Endpoint {
     Endpoint::new("GET", path, summary).with_response("Object", &[JSON_CONTENT_TYPE])
@@ -42,13 +45,17 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     get_endpoint("/api/logins", "Lists the available login methods"),
     Endpoint::new("GET", "/api/login", "Redirects the browser to the identity provider, and after login to the page given in `then`").with_query_params(&["then"]),
     Endpoint::new("GET", "/api/login/done", "Handles the identity provider's callback").with_query_params(&["state", "code", "error", "error_description"]),
-    get_endpoint("/api/overview", "Lists problems that need attention, each with a suggested action"),
+    get_endpoint("/api/overview", "Shows problems with suggested actions, brokers, the groups with the most lag, and the history of the last `since` ms").with_query_params(&["since:integer"]),
     get_endpoint("/api/topics", "Lists topics"),
     post_endpoint("/api/topics", "Creates a topic from `name`, `partitions`, `replicas` and `configs`"),
-    get_endpoint("/api/record-counts", "Shows the current record counts of topics").with_query_params(&["topic"]),
-    get_endpoint("/api/sizes", "Shows the size of every topic in bytes"),
+    get_endpoint("/api/topic-list", "Shows one page of the filtered and sorted topics, with sizes, rates and consumers").with_query_params(LIST_PARAMS),
+    get_endpoint("/api/group-list", "Shows one page of the filtered and sorted groups, with members and lag").with_query_params(LIST_PARAMS),
     get_endpoint("/api/topics/{topic}", "Shows a topic with its partitions"),
     Endpoint::new("DELETE", "/api/topics/{topic}", "Deletes a topic"),
+    get_endpoint("/api/topics/{topic}/consumers", "Lists the groups that consume a topic, with their lag in it"),
+    post_endpoint("/api/topics/{topic}/partitions", "Raises the partition count to `count`, or only checks it with `validate_only`"),
+    get_endpoint("/api/topics/{topic}/effect", "Estimates the records that a change deletes, and lists the groups that have not read them").with_query_params(&["retention_ms:integer", "retention_bytes:integer", "compact:boolean", "remote:boolean", "all:boolean"]),
+    get_endpoint("/api/topics/{topic}/tiers", "Shows each partition's local and remote offsets and sizes"),
     get_endpoint("/api/topics/{topic}/configs", "Shows the configs of a topic, and which differ from the default"),
     post_endpoint("/api/topics/{topic}/configs", "Sets configs by name; null resets a config to its default"),
     lines_endpoint("/api/topics/{topic}/records", "Searches records, newest first, or tails the topic").with_query_params(&["text", "key", "where", "partition:integer", "from:integer", "to:integer", "offset:integer", "uncommitted:boolean", "limit:integer", "follow:boolean"]),
@@ -56,25 +63,63 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     post_endpoint("/api/topics/{topic}/records", "Produces a record; omitted fields are copied from the existing record identified by `like`"),
     lines_endpoint("/api/topics/{topic}/download", "Downloads records as JSON lines or CSV, oldest first").with_query_params(&["as", "text", "key", "where", "partition:integer", "from:integer", "to:integer", "offset:integer", "uncommitted:boolean", "limit:integer"]),
     post_endpoint("/api/topics/{topic}/redrive", "Sends dead-letter records back to their source topics, or previews their destinations"),
+    get_endpoint("/api/schemas", "Lists subjects with their latest version, compatibility level and topics"),
+    post_endpoint("/api/schemas/compatibility", "Sets the global `compatibility` level"),
+    get_endpoint("/api/schemas/topics/{topic}", "Shows the schemas that encode a topic's new keys and values, with samples"),
+    get_endpoint("/api/schemas/subjects/{subject}", "Shows a subject: versions, references, topics, and the text of one version").with_query_params(&["version:integer"]),
+    Endpoint::new("DELETE", "/api/schemas/subjects/{subject}", "Soft-deletes a subject; with `permanent`, removes a soft-deleted one").with_query_params(&["permanent:boolean"]),
+    get_endpoint("/api/schemas/subjects/{subject}/diff", "Compares the versions `from` and `to`").with_query_params(&["from:integer", "to:integer"]),
+    post_endpoint("/api/schemas/subjects/{subject}/check", "Checks the compatibility of `schema`, with its `schemaType` and `references`"),
+    post_endpoint("/api/schemas/subjects/{subject}/compatibility", "Sets a subject's `compatibility` level; null deletes the subject's settings"),
+    post_endpoint("/api/schemas/subjects/{subject}/versions", "Registers `schema`, with its `schemaType` and `references`"),
+    Endpoint::new("DELETE", "/api/schemas/subjects/{subject}/versions/{version}", "Soft-deletes a version; with `permanent`, removes a soft-deleted one").with_query_params(&["permanent:boolean"]),
     get_endpoint("/api/groups", "Lists groups with their lag"),
     get_endpoint("/api/groups/{group}", "Shows a group: members, offsets, lag with its history, rebalances").with_query_params(&["since:integer", "topic"]),
     post_endpoint("/api/groups/{group}/plan", "Previews an offset reset without applying it"),
     post_endpoint("/api/groups/{group}/offsets", "Resets offsets according to a plan"),
     Endpoint::new("DELETE", "/api/groups/{group}", "Deletes an empty group"),
+    get_endpoint("/api/sql/catalog", "Lists the streams, tables, views and topics that SQL can read"),
+    get_endpoint("/api/sql/queries", "Lists persistent queries with their state, sources, sink, error and skipped records"),
     lines_endpoint("/api/sql", "Runs a read-only SQL statement").with_query_params(&["statement"]),
     post_endpoint("/api/sql", "Runs any SQL `statement`, with the `settings` that an earlier statement returned").with_response("Lines", &[NDJSON_CONTENT_TYPE]),
-    get_endpoint("/api/cluster", "Shows brokers, disks, controllers, under-replicated partitions and reassignments"),
+    get_endpoint("/api/cluster", "Shows brokers, disks, controllers and under-replicated partitions"),
+    get_endpoint("/api/cluster/moves", "Shows reassignments with their progress, your latest plan and the automatic balancer"),
+    Endpoint::new("DELETE", "/api/cluster/execution", "Stops your running plan"),
+    post_endpoint("/api/cluster/elections", "Elects the preferred leaders that are in sync"),
+    get_endpoint("/api/cluster/configs/{broker}", "Shows the configs of a broker, or the cluster-wide ones for `default`"),
+    post_endpoint("/api/cluster/configs/{broker}", "Sets broker configs by name; null resets a config"),
     get_endpoint("/api/cluster/plan", "Previews a reassignment that drains a broker or balances replicas").with_query_params(&["drain:integer"]),
     post_endpoint("/api/cluster/moves", "Reassigns replicas according to a plan"),
     get_endpoint("/api/access", "Lists users, ACLs and quotas"),
-    get_endpoint("/api/access/audit", "Shows the latest entries of the node's audit log").with_query_params(&["text", "limit:integer"]),
+    post_endpoint("/api/access/users", "Creates a user from `name` and optionally `mechanism`; generates and returns a password unless `password` is given"),
+    post_endpoint("/api/access/users/{user}", "Changes a user's password; generates and returns one unless `password` is given"),
+    Endpoint::new("DELETE", "/api/access/users/{user}", "Deletes a user, and the user's `acls` and `quotas` if those are true"),
+    post_endpoint("/api/access/acls", "Creates the ACLs in `add`, and then deletes those in `remove`"),
+    post_endpoint("/api/access/quotas", "Sets the quotas in `values` for an `entity`; null removes a quota"),
+    get_endpoint("/api/transactions", "Lists transactional IDs and their open transactions"),
+    post_endpoint("/api/transactions/abort", "Aborts the transaction of `id` that started at `started_ms`, and fences its producer"),
+    get_endpoint("/api/transactions/hanging", "Finds transactions that are open in a partition but unknown to any coordinator").with_query_params(&["idle_ms:integer"]),
+    post_endpoint("/api/transactions/hanging", "Aborts the hanging transaction at `topic`, `partition` and `first_offset`"),
+    get_endpoint("/api/access/audit", "Shows the latest entries of the node's audit log").with_query_params(&["text", "kind", "limit:integer"]),
     get_endpoint("/api/access/why", "Shows whether a principal is allowed an operation, and which rule applies").with_query_params(&["principal", "host", "operation", "type", "name"]),
+    get_endpoint("/api/connectors", "Lists connectors with their state, tasks and topics"),
+    post_endpoint("/api/connectors", "Creates a connector from `name` and `config`"),
+    get_endpoint("/api/connectors/{connector}", "Shows a connector with its config and traces, without secrets"),
+    Endpoint::new("DELETE", "/api/connectors/{connector}", "Deletes a connector"),
+    post_endpoint("/api/connectors/{connector}/validate", "Validates a `config` and lists its changes, without applying it"),
+    post_endpoint("/api/connectors/{connector}/config", "Replaces a connector's `config`; secrets that are left hidden are kept"),
+    post_endpoint("/api/connectors/{connector}/restart", "Restarts a connector with its tasks, the failed ones (`only_failed`), or one `task`"),
+    post_endpoint("/api/connectors/{connector}/pause", "Pauses a connector"),
+    post_endpoint("/api/connectors/{connector}/resume", "Resumes a connector"),
+    get_endpoint("/api/connector-plugins", "Lists the installed connector classes"),
+    get_endpoint("/api/connector-plugins/{class}", "Lists the configs of a connector class"),
+    get_endpoint("/api/clusters", "Lists the names of the clusters, if the console serves several"),
     get_endpoint("/api/openapi.json", "Shows this OpenAPI document"),
 ];
 
 /// Returns whether a non-GET endpoint leaves the cluster unchanged. The SQL endpoint checks each statement itself.
 fn is_read_only_endpoint(path: &[&str]) -> bool {
-    matches!(path, ["session"] | ["sql"] | ["groups", _, "plan"])
+    matches!(path, ["session"] | ["sql"] | ["groups", _, "plan"] | ["schemas", "subjects", _, "check"])
 }
 
 pub(crate) fn openapi_document() -> Value {
@@ -160,38 +205,61 @@ async fn route(service: &Rc<ConsoleService>, path: &[&str], mut request: Request
     let credentials = credentials(service, &request).await?;
     let user = service.users.authenticate(credentials.clone(), request.client_ip).await?;
     user.apply_request_limits(&mut request)?;
-    let query = Query::parse(&request.query);
+    let (query, ip) = (Query::parse(&request.query), request.client_ip);
     let ctx = service.user_context(user).await?;
-    if path == ["sql"] {
-        return sql::execute(service, &ctx, credentials, request, &query).await;
+    if let ["schemas", rest @ ..] = path {
+        return crate::schemas::route(service, &ctx, rest, request).await;
+    }
+    if let ["sql", rest @ ..] = path {
+        return sql::route(service, &ctx, credentials, rest, request).await;
+    }
+    if matches!(path, ["connectors" | "connector-plugins", ..]) {
+        return crate::connect::handle_request(service, &ctx, path, request).await;
     }
     if request.method == "GET" {
         return route_get(service, ctx, path, &query).await;
     }
     let body = read_json_body(&mut request).await?;
-    match (request.method.as_str(), path) {
+    let result = match (request.method.as_str(), path) {
         ("POST", ["topics"]) => topics::create_topic(&ctx, &body).await,
-        ("DELETE", ["topics", topic]) => topics::delete_topic(&ctx, topic).await,
+        ("DELETE", ["topics", topic]) => topic_details::delete_topic(&ctx, topic).await,
+        ("POST", ["topics", topic, "partitions"]) => topic_details::add_partitions(&ctx, topic, &body).await,
         ("POST", ["topics", topic, "configs"]) => configs::set_topic_configs(&ctx, topic, &body).await,
-        ("POST", ["topics", topic, "records"]) => produce::produce_record(service, &ctx, topic, &body).await,
+        ("POST", ["topics", topic, "records"]) => produce::produce_record(service, &ctx, ip, topic, &body).await,
         ("POST", ["topics", topic, "redrive"]) => produce::redrive_dead_letters(service, &ctx, topic, &body).await,
         ("POST", ["groups", group, "plan"]) => offset_reset::plan_reset(&ctx, group, &body).await,
         ("POST", ["groups", group, "offsets"]) => offset_reset::execute_reset(&ctx, group, &body).await,
-        ("POST", ["cluster", "moves"]) => cluster::execute_reassignment(&ctx, &body).await,
+        ("POST", ["cluster", "moves"]) => reassignments::execute_reassignment(&ctx, &body).await,
+        ("DELETE", ["cluster", "execution"]) => reassignments::stop_execution(&ctx),
+        ("POST", ["cluster", "elections"]) => cluster::elect_preferred_leaders(&ctx).await,
+        ("POST", ["cluster", "configs", broker]) => configs::set_broker_configs(&ctx, broker, &body).await,
+        (method, ["access", rest @ ..]) => access::change(&ctx, method, rest, &body).await,
+        ("POST", ["transactions", "abort"]) => crate::transactions::abort_transaction(&ctx, &body).await,
+        ("POST", ["transactions", "hanging"]) => crate::transactions::abort_hanging(&ctx, &body).await,
         ("DELETE", ["groups", group]) => groups::delete_group(&ctx, group).await,
         _ => Err(HttpError::new(404, "unknown endpoint: see /api/openapi.json")),
+    };
+    if !is_read_only_endpoint(path) {
+        ctx.lists.invalidate();
     }
+    result
 }
 
 async fn route_get(service: &Rc<ConsoleService>, ctx: Rc<UserContext>, path: &[&str], query: &Query) -> HandlerResult {
+    if path == ["overview"] {
+        crate::topic_list::prefetch(&ctx);
+    }
     match path {
         ["session"] => Ok(describe_session(service, &ctx).await),
-        ["overview"] => overview::get_overview(&ctx).await,
+        ["overview"] => overview::get_overview(&ctx, query).await,
         ["topics"] => topics::list_topics(&ctx).await,
-        ["record-counts"] => topics::get_topic_offset_totals(&ctx, query).await,
-        ["sizes"] => topics::get_topic_sizes(&ctx).await,
-        ["topics", topic] => topics::get_topic(service, &ctx, topic).await,
-        ["topics", topic, "configs"] => configs::get_configs(&ctx, topic).await,
+        ["topic-list"] => crate::topic_list::list_topics(&ctx, query).await,
+        ["group-list"] => crate::group_list::list_groups(&ctx, query).await,
+        ["topics", topic] => topic_details::get_topic(service, &ctx, topic).await,
+        ["topics", topic, "consumers"] => topic_details::get_consumers(&ctx, topic).await,
+        ["topics", topic, "tiers"] => topic_details::get_tiers(&ctx, topic).await,
+        ["topics", topic, "effect"] => data_loss::estimate(&ctx, topic, query).await,
+        ["topics", topic, "configs"] => configs::get_topic_configs(&ctx, topic).await,
         ["topics", topic, "records"] => search::handle_search(service, ctx, topic, query).await,
         ["topics", topic, "records", partition, offset] => {
             records::get_record(service, &ctx, topic, records::parse_position(partition, offset)?).await
@@ -200,10 +268,12 @@ async fn route_get(service: &Rc<ConsoleService>, ctx: Rc<UserContext>, path: &[&
         ["groups"] => groups::list_groups(&ctx).await,
         ["groups", group] => groups::get_group(&ctx, group, query).await,
         ["cluster"] => cluster::get_cluster(&ctx).await,
-        ["cluster", "plan"] => cluster::plan_reassignment(&ctx, query).await,
-        ["access"] => access::get_access(service, &ctx).await,
-        ["access", "audit"] => audit::get_audit_log(service, &ctx, query).await,
-        ["access", "why"] => access::explain_authorization(&ctx, query).await,
+        ["cluster", "plan"] => reassignments::plan_reassignment(&ctx, query).await,
+        ["cluster", "moves"] => reassignments::get_reassignments(&ctx).await,
+        ["cluster", "configs", broker] => configs::get_broker_configs(&ctx, broker).await,
+        ["access", rest @ ..] => access::get(service, &ctx, rest, query).await,
+        ["transactions"] => crate::transactions::list_transactions(&ctx).await,
+        ["transactions", "hanging"] => crate::transactions::list_hanging(&ctx, query).await,
         _ => Err(HttpError::new(404, "unknown endpoint: see /api/openapi.json")),
     }
 }
@@ -214,6 +284,8 @@ async fn describe_session(service: &ConsoleService, ctx: &UserContext) -> Respon
         "user": ctx.user.to_string(),
         "can_log_in": service.accepts_passwords || service.settings.oidc.is_some(),
         "has_sql": service.settings.sql.is_some(),
+        "has_connect": service.settings.connect.is_some(),
+        "cluster_name": service.settings.cluster_name,
         "read_only": service.settings.is_read_only,
         "cluster": metadata.cluster_id,
         "version": env!("CARGO_PKG_VERSION"),
@@ -235,7 +307,7 @@ async fn log_in(service: &ConsoleService, request: &mut Request) -> HandlerResul
     let found = service.users.authenticate(Some(credentials.clone()), request.client_ip).await?;
     let name = service.sessions.borrow_mut().create(Instant::now(), credentials, None);
     let mut response = ok_json_response(&json!({"user": found.to_string()}));
-    response.headers.push(set_cookie_header(Some(&name), request.is_secure));
+    response.headers.push(set_cookie_header(&service.settings.path_prefix(), Some(&name), request.is_secure));
     Ok(response)
 }
 
@@ -244,7 +316,7 @@ fn log_out(service: &ConsoleService, request: &Request) -> ResponseWithHeaders {
         service.sessions.borrow_mut().end(name);
     }
     let mut response = ok_json_response(&json!({}));
-    response.headers.push(set_cookie_header(None, request.is_secure));
+    response.headers.push(set_cookie_header(&service.settings.path_prefix(), None, request.is_secure));
     response
 }
 

@@ -26,10 +26,17 @@ pub(crate) async fn get_audit_log(service: &ConsoleService, ctx: &UserContext, q
         return Err(HttpError::new(403, format!("{} is not authorized to DESCRIBE the cluster", ctx.user)));
     }
     let text = query.get("text").unwrap_or_default().to_lowercase();
+    let is_selected: fn(&Value) -> bool = match query.get("kind") {
+        None => |_| true,
+        Some("changes") => |line| line["change"].is_string(),
+        Some("denied") => |line| line["allowed"] == false,
+        Some(kind) => return Err(HttpError::bad_request(format!("invalid kind `{kind}`: expected changes or denied"))),
+    };
     let limit = query.get_parsed::<usize>("limit")?.unwrap_or(MAX_LINES).min(MAX_LINES);
     let end = read_end(path, BYTES_MAX)
         .map_err(|error| HttpError::new(503, format!("failed to read the audit log {}: {error}", path.display())))?;
-    Ok(ok_json_response(&json!({"lines": newest_matching_lines(&end, &text, limit)})))
+    let lines: Vec<Value> = newest_matching_lines(&end, &text).filter(is_selected).take(limit).collect();
+    Ok(ok_json_response(&json!({"limit": limit, "lines": lines})))
 }
 
 /// Reads the tail of a file, starting at a line boundary.
@@ -45,11 +52,11 @@ fn read_end(path: &Path, bytes_max: u64) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&bytes[start..]).into_owned())
 }
 
-/// Returns up to `limit` of the newest lines that contain `text`, ignoring case. `text` must be lowercase. A partially
-/// written line is skipped.
-fn newest_matching_lines(lines: &str, text: &str, limit: usize) -> Vec<Value> {
-    let found = lines.lines().rev().filter(|line| text.is_empty() || line.to_lowercase().contains(text));
-    found.filter_map(|line| serde_json::from_str(line).ok()).take(limit).collect()
+/// Returns the lines that contain `text`, ignoring case, newest first. `text` must be lowercase. A partially written
+/// line is skipped.
+fn newest_matching_lines(lines: &str, text: &str) -> impl Iterator<Item = Value> {
+    let found = lines.lines().rev().filter(move |line| text.is_empty() || line.to_lowercase().contains(text));
+    found.filter_map(|line| serde_json::from_str(line).ok())
 }
 
 #[cfg(test)]
@@ -63,14 +70,15 @@ mod tests {
         let path = dir.join("audit.log");
         std::fs::write(&path, "{\"n\":1}\n{\"n\":2}\n{\"n\":3}\n{\"n\"").expect("the file should be written");
         let read = |bytes_max| {
-            newest_matching_lines(&read_end(&path, bytes_max).expect("the file should be readable"), "", 10)
+            newest_matching_lines(&read_end(&path, bytes_max).expect("the file should be readable"), "")
+                .collect::<Vec<_>>()
         };
         assert_eq!(read(1_000), [json!({"n": 3}), json!({"n": 2}), json!({"n": 1})]);
         // The last 12 bytes of the file hold exactly one complete 8-byte line and a partially written 4-byte line.
         // Check that limit, and also one byte fewer and one byte more.
         assert_eq!([11, 12, 13].map(|bytes_max| read(bytes_max).len()), [0, 1, 1]);
         assert_eq!(
-            newest_matching_lines("{\"user\":\"Alice\"}\n{\"user\":\"Bo\"}\n", "alice", 10),
+            newest_matching_lines("{\"user\":\"Alice\"}\n{\"user\":\"Bo\"}\n", "alice").collect::<Vec<_>>(),
             [json!({"user": "Alice"})]
         );
     }

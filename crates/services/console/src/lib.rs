@@ -8,11 +8,16 @@ mod api;
 mod assets;
 mod audit;
 mod cluster;
+mod clusters;
 mod configs;
+mod connect;
 mod consumer_lag;
+mod data_loss;
 mod dead_letters;
 mod editable_json;
+mod group_list;
 mod groups;
+mod listing;
 mod login;
 mod masking;
 mod offset_reset;
@@ -20,24 +25,32 @@ mod oidc;
 mod overview;
 mod produce;
 mod query;
+mod reassignments;
 mod records;
+mod remote_segments;
 mod render;
 mod response;
 mod scan;
+mod schemas;
 mod search;
 mod session;
 mod sql;
+mod topic_details;
+mod topic_list;
 mod topics;
+mod transactions;
 
 use client::{Admin, Client, ClientOptions, Producer};
-use http_server::{Listener, Request, Response, ResponseWithHeaders};
+pub use connect::ConnectWorkers;
+use http_server::{Listener, Request, ResponseWithHeaders};
 pub use masking::MaskingRules;
 pub use oidc::OidcConfig;
+pub use remote_segments::{remote_metadata_partitions, remote_partition_sizes};
 use response::HttpError;
 use schema_formats::data::SchemaRecordDecoder;
 use schema_registry::{AuthConfig, AuthenticatedUsers, ClusterConnectionConfig, LoginConfig, User};
 use session::Sessions;
-pub use sql::{SqlExecutor, SqlRequest, StatementFuture};
+pub use sql::{ListingFuture, SqlExecutor, SqlRequest, StatementFuture};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -71,7 +84,7 @@ const SECURITY_HEADERS: [(&str, &str); 6] = [
     ("x-frame-options", "DENY"),
 ];
 
-/// Console settings, which apply to all users.
+/// The console's settings for one cluster, which apply to all users.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
     /// Whether to reject all changes, even those that a user's ACLs allow.
@@ -86,18 +99,49 @@ pub struct Settings {
     pub oidc: Option<Arc<OidcConfig>>,
     /// The URL at which browsers reach the console. If `None`, the URL is derived from each request.
     pub url: Option<String>,
+    /// The Kafka Connect cluster to manage.
+    pub connect: Option<Arc<ConnectWorkers>>,
+    /// The name under which the cluster is served, at `/clusters/NAME`. If `None`, it is served at `/`.
+    pub cluster_name: Option<String>,
+}
+
+impl Settings {
+    /// Returns the path below which the cluster's pages and API are served, without a trailing slash.
+    fn path_prefix(&self) -> String {
+        self.cluster_name.as_ref().map(|name| format!("/clusters/{name}")).unwrap_or_default()
+    }
+}
+
+/// One cluster that the console serves.
+pub struct Cluster {
+    /// The console's own connection to the cluster.
+    pub connection: ClusterConnectionConfig,
+    /// How the cluster's users log in.
+    pub auth_config: AuthConfig,
+    /// The console's settings for this cluster.
+    pub settings: Settings,
 }
 
 /// Serves until the listener fails. Must run inside a `LocalSet`.
-pub async fn serve(
-    listener: Listener,
-    cluster: ClusterConnectionConfig,
-    auth_config: AuthConfig,
-    settings: Settings,
-) -> std::io::Error {
+///
+/// # Panics
+/// Panics unless `clusters` is one cluster without a [`Settings::cluster_name`], or one or more that all have one.
+pub async fn serve(listener: Listener, clusters: Vec<Cluster>) -> std::io::Error {
+    let named = clusters.iter().filter(|cluster| cluster.settings.cluster_name.is_some()).count();
+    assert!(clusters.len() == named.max(1), "{named} of {} clusters have a name", clusters.len());
+    let is_public = listener.is_remotely_reachable();
+    let services: Rc<[_]> = clusters.into_iter().map(|cluster| start_service(cluster, is_public)).collect();
+    http_server::serve(listener, move |request| handle_request(Rc::clone(&services), request)).await
+}
+
+fn start_service(
+    Cluster { connection: cluster, auth_config, settings }: Cluster,
+    is_public: bool,
+) -> Rc<ConsoleService> {
     let accepts_passwords = auth_config.login_config.as_ref().is_some_and(LoginConfig::accepts_passwords);
-    let service = Rc::new(ConsoleService {
-        users: AuthenticatedUsers::new(SERVICE_NAME, "Console", auth_config, listener.is_remotely_reachable()),
+    Rc::new(ConsoleService {
+        audit_callback: auth_config.audit_callback.clone(),
+        users: AuthenticatedUsers::new(SERVICE_NAME, "Console", auth_config, is_public),
         accepts_passwords,
         cluster,
         service_client: OnceCell::new(),
@@ -105,16 +149,18 @@ pub async fn serve(
         pending_logins: oidc::PendingLogins::default(),
         user_contexts: RefCell::default(),
         reader: RefCell::default(),
+        schemas: schemas::SchemaAccess::default(),
         schemas_read: Cell::new(None),
         has_schemas: Cell::new(false),
         settings,
-    });
-    http_server::serve(listener, move |request| handle_request(Rc::clone(&service), request)).await
+    })
 }
 
-/// State shared by all users.
+/// State shared by all users of one cluster.
 pub(crate) struct ConsoleService {
     users: AuthenticatedUsers,
+    /// Writes to the audit log of the console's node. `None` in a standalone console.
+    audit_callback: Option<schema_registry::AuditCallback>,
     accepts_passwords: bool,
     cluster: ClusterConnectionConfig,
     /// The console's own client. Connected lazily, so the console can start before the cluster is up.
@@ -126,6 +172,7 @@ pub(crate) struct ConsoleService {
     user_contexts: RefCell<BTreeMap<String, Rc<UserContext>>>,
     /// The decoder for schema-encoded records.
     reader: RefCell<SchemaRecordDecoder>,
+    schemas: schemas::SchemaAccess,
     schemas_read: Cell<Option<Instant>>,
     /// Whether any schemas have been loaded. If not, no record can be decoded with a schema.
     has_schemas: Cell<bool>,
@@ -140,10 +187,12 @@ pub(crate) struct UserContext {
     /// The cached lag of each group, computed from offsets. It is cached because computing it takes one request per
     /// group.
     lag_cache: RefCell<Option<(Instant, Rc<consumer_lag::LagsByGroup>)>>,
+    /// Snapshots of the topics and groups that the user can see.
+    lists: listing::ListCaches,
     /// The user's producer, created when the user first produces a record.
     producer: OnceCell<Producer>,
     /// The state of the last balance or drain plan that the user has executed.
-    plan_execution: RefCell<Option<cluster::PlanExecution>>,
+    plan_execution: Rc<RefCell<Option<reassignments::PlanExecution>>>,
 }
 
 impl ConsoleService {
@@ -174,17 +223,20 @@ impl ConsoleService {
             None => self.service_client().await?.clone(),
         };
         let mut desks = self.user_contexts.borrow_mut();
+        // A plan can run for longer than one login lasts.
+        let plan_execution = desks.get(&name).map(|ctx| Rc::clone(&ctx.plan_execution)).unwrap_or_default();
         // Drop the state of inactive users. A user is inactive if this map holds the only remaining reference to the
         // user.
-        desks.retain(|_, ctx| Rc::strong_count(&ctx.user) > 1);
+        desks.retain(|_, ctx| Rc::strong_count(&ctx.user) > 1 || reassignments::has_running_plan(ctx));
         let admin = Admin::new(client.clone());
         let ctx = Rc::new(UserContext {
             user,
             client,
             admin,
             lag_cache: RefCell::default(),
+            lists: listing::ListCaches::default(),
             producer: OnceCell::new(),
-            plan_execution: RefCell::default(),
+            plan_execution,
         });
         desks.insert(name, Rc::clone(&ctx));
         Ok(ctx)
@@ -195,20 +247,9 @@ impl ConsoleService {
         if self.schemas_read.get().is_some_and(|read| read.elapsed() < SCHEMA_CACHE_TTL) {
             return;
         }
-        let read = match self.service_client().await {
-            Ok(client) => schema_registry::load_schemas(client).await.map_err(HttpError::from),
-            Err(failure) => Err(failure),
-        };
-        self.schemas_read.set(Some(Instant::now()));
-        match read {
-            Ok(state) => {
-                let contexts = state.contexts_json();
-                let has_others = contexts.as_array().is_some_and(|contexts| contexts.len() > 1);
-                self.has_schemas.set(has_others || state.highest_id(None) > 0);
-                *self.reader.borrow_mut() = SchemaRecordDecoder::new(state);
-            }
+        if let Err(failure) = self.read_schemas().await {
             // Only log the failure. Without schemas, the console can still show records as raw bytes.
-            Err(failure) => tracing::warn!(reason = failure.message(), "failed to load record schemas"),
+            tracing::warn!(reason = failure.message(), "failed to load record schemas");
         }
     }
 }
@@ -222,16 +263,8 @@ impl UserContext {
     }
 }
 
-async fn handle_request(service: Rc<ConsoleService>, request: Request) -> ResponseWithHeaders {
-    let path = schema_formats::rest::path_segments(&request.path);
-    let path: Vec<&str> = path.iter().map(String::as_str).collect();
-    let mut response = match path.split_first() {
-        Some((&"api", rest)) => api::handle_request(&service, rest, request).await,
-        _ if request.method != "GET" && request.method != "HEAD" => {
-            Response::text(405, "console pages support only the GET and HEAD methods").into()
-        }
-        _ => assets::serve_asset(&request),
-    };
+async fn handle_request(services: Rc<[Rc<ConsoleService>]>, request: Request) -> ResponseWithHeaders {
+    let mut response = clusters::route(&services, request).await;
     let is_set = |name: &str, response: &ResponseWithHeaders| response.headers.iter().any(|(known, _)| *known == name);
     for (name, value) in SECURITY_HEADERS {
         if !is_set(name, &response) {

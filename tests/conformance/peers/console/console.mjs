@@ -11,14 +11,13 @@ const [base, readOnly, secured, threeNodes, issuer] = process.argv.slice(2);
 
 async function pages() {
   await page.goto(base);
-  await waitForText(/^Problems$/);
-  await waitForText(/records and no members/);
-  await check("overview");
+  await waitForText("Needs attention");
+  await waitForText(/and has no members/);
   await page.keyboard.press("/");
   await page.keyboard.type("pric");
-  await waitForText(/, lag /, ".search-results");
+  await waitForText(/^group/, ".search-results");
   await page.keyboard.press("Enter");
-  await waitForText(/^Lag: (at most )?[\d,]+ records/);
+  await waitForText(/Most lag: partition rides/);
   await page.goBack();
 
   await page.keyboard.press("g");
@@ -28,7 +27,6 @@ async function pages() {
   await page.keyboard.type("RID");
   await page.getByText("1 topic", { exact: true }).waitFor();
   await waitForText("pricing");
-  await check("topics");
   await page.getByRole("link", { name: "rides" }).click();
   await waitForText(/^50 records, newest first/);
   await check("topic");
@@ -49,16 +47,17 @@ async function records() {
   await page.getByRole("textbox", { name: "Value" }).fill('{"ride":9007199254740995,"city":"edited"}');
   await check("the editor");
   await page.getByRole("button", { name: "Produce", exact: true }).click();
-  await waitForText(/^Produced to partition/, "dialog");
+  await waitForText(/^Produced to partition/, ".toasts");
   await page.goto(`${base}/topics/rides?in=value&find=edited`);
   await waitForText(/^1 record,/);
 
   await page.goto(`${base}/topics/orders-dlt`);
   await page.getByRole("button", { name: "Select all 4 dead letters" }).click();
   await page.getByRole("button", { name: "Redrive 4 dead letters" }).click();
-  await waitForText("to orders, partition 0", "dialog");
-  await page.getByRole("button", { name: "Confirm redrive" }).click();
-  await waitForText("4 records redriven", "dialog");
+  await waitForText("orders, partition 0", "dialog");
+  await check("the redrive dialog");
+  await page.getByRole("button", { name: "Redrive", exact: true }).click();
+  await waitForText("4 records redriven", ".toasts");
   await page.goto(`${base}/topics/orders`);
   await waitForText("a lost order");
   const send = async (path) => (await context.request.get(`${base}/api/topics/orders/records${path}`)).text();
@@ -69,38 +68,13 @@ async function records() {
     const { headers } = JSON.parse(await send(`/${partition}/${offset}`));
     ensure(headers.length === 1 && headers[0].name === "trace", `unexpected record headers: ${JSON.stringify(headers)}`);
   }
-  await page.goto(`${base}/topics/orders/settings`);
-  await waitForText("retention.ms");
-  await check("the settings");
-  await page.goto(`${base}/topics/orders/partitions`);
-  await waitForText("broker 1");
-  await check("the partitions");
 }
 
 async function groups() {
   await page.goto(`${base}/groups`);
   await waitForText("pricing");
-  await check("groups");
   await page.getByRole("link", { name: "pricing" }).click();
-  await waitForText(/^Lag: (at most )?[\d,]+ record/);
-  await check("group");
-  await page.getByRole("button", { name: "Reset offsets" }).click();
-  await page.getByRole("combobox", { name: "Reset to" }).selectOption("latest");
-  await page.getByRole("button", { name: "Preview" }).click();
-  await waitForText(/will be reset/, "dialog");
-  await check("the plan");
-  await page.getByRole("button", { name: "Apply reset" }).click();
-  await waitForText(/No lag: the group is caught up/);
-  await page.getByRole("button", { name: "Undo" }).click();
-  await waitForText("The previous offsets were restored.");
-  await page.goto(`${base}/sql?statement=SELECT+city,+COUNT(*)+AS+rides+FROM+rides+GROUP+BY+city`);
-  await waitForText("nairobi");
-  await check("sql");
-  for (const [path, text] of [["cluster", "Controllers"], ["access", /ACLs are unavailable/]]) {
-    await page.goto(`${base}/${path}`);
-    await waitForText(text);
-    await check(path);
-  }
+  await waitForText(/Most lag: partition rides/);
 }
 
 /** Tests password login. The user name stays in the form after a failed attempt. */
@@ -115,7 +89,7 @@ async function login() {
   await page.keyboard.press("Enter");
   await waitForText("0 topics");
   await page.goto(`${secured}/access`);
-  await waitForText(/ACLs are unavailable/);
+  await waitForText("You are not allowed to view users");
   await page.getByRole("button", { name: "Log out" }).click();
   await page.getByLabel("Username").waitFor();
   await check("the login");
@@ -123,9 +97,9 @@ async function login() {
   await page.getByLabel("Password").fill("a:dmin");
   await page.keyboard.press("Enter");
   // The audit log lists alice's denied requests.
-  await waitForText("Audit log");
+  await page.getByRole("link", { name: "Audit log" }).click();
   await page.getByLabel("Filter the audit log").fill("alice");
-  await waitForText("denied");
+  await waitForText("Denied", "tbody");
   await check("access with users");
 }
 
@@ -174,7 +148,7 @@ async function readOnlyAndMasking() {
 /** Tests that an open page reports the failure of one of three nodes. */
 async function nodeFailure() {
   await page.goto(threeNodes);
-  await page.locator(".stat", { hasText: "brokers" }).getByText("3", { exact: true }).waitFor();
+  await page.locator(".stat", { hasText: "Brokers online" }).getByText("3 of 3", { exact: true }).waitFor();
   allowFailedRequests();
   console.log("sees three nodes");
   await page.getByText(/broker 3 is offline/).first().waitFor({ timeout: 2 * DEADLINE });
@@ -183,8 +157,7 @@ async function nodeFailure() {
 
 async function staleData() {
   await page.goto(readOnly);
-  await waitForText(/^Problems$/);
-  await page.getByText("partitions", { exact: true }).waitFor();
+  await waitForText("Brokers online");
   allowFailedRequests();
   console.log("sees one node");
   await page.getByText(/^Last updated at/).waitFor({ timeout: 2 * DEADLINE });

@@ -1,7 +1,15 @@
 //! Tests the console's pages in Chromium against a real node. `tests/conformance/peers/console/browser.mjs` describes
 //! the checks that apply to every page, and how to take screenshots.
 
+pub(super) mod administration;
 mod browser;
+pub(super) mod clusters;
+pub(super) mod connect;
+pub(super) mod lists;
+pub(super) mod overview;
+pub(super) mod schemas;
+pub(super) mod security;
+pub(super) mod sql;
 
 use super::cli_commands::thalweg_binary;
 use browser::Browser;

@@ -1,0 +1,141 @@
+// The Quotas tab: rate limits for users, client IDs and IP addresses.
+
+import { post } from "../lib/api.js";
+import { openDialog } from "../lib/dialog.js";
+import { h, table } from "../lib/dom.js";
+import { count, plural, size } from "../lib/format.js";
+import { badge, button, card, emptyState, field, select, simpleTable } from "../lib/ui.js";
+import { actionsColumn, matchesFilter, rowButton, unavailable, urlSearchBox } from "./access-shared.js";
+
+const ENTITY_TYPES = { user: "User", "client-id": "Client ID", ip: "IP address" };
+const SCOPES = [["user", "A user"], ["client-id", "A client ID"], ["user,client-id", "A user with a client ID"], ["ip", "An IP address"]];
+const BYTE_UNITS = [[1, "B/s"], [1e3, "KB/s"], [2 ** 10, "KiB/s"], [1e6, "MB/s"], [2 ** 20, "MiB/s"], [1e9, "GB/s"], [2 ** 30, "GiB/s"]];
+
+/** Kafka's quotas. One without a `unit` is a byte rate. */
+const QUOTAS = [
+  { key: "producer_byte_rate", label: "Produce rate" },
+  { key: "consumer_byte_rate", label: "Consume rate" },
+  { key: "request_percentage", label: "Request time", unit: "%", hint: "In percent of one thread's time" },
+  { key: "controller_mutation_rate", label: "Partition changes", unit: "/s", hint: "Partitions created or deleted per second" },
+  { key: "connection_creation_rate", label: "Connections", unit: "/s", hint: "New connections per second", isForIp: true },
+];
+
+/** Returns the largest unit in which a byte rate is a whole number. */
+const exactUnit = (bytes) => BYTE_UNITS.findLast(([factor]) => bytes % factor === 0) ?? BYTE_UNITS[0];
+
+function formatValue({ unit }, value) {
+  if (unit) return `${count(value)} ${unit}`;
+  const [factor, name] = exactUnit(value);
+  return value / factor < 1024 ? `${value / factor} ${name}` : `${size(value)}/s`;
+}
+
+const entityTypes = (entity) => Object.keys(ENTITY_TYPES).filter((type) => type in entity);
+const entityText = (entity) => entityTypes(entity).map((type) => `${ENTITY_TYPES[type]} ${entity[type] ?? "(default)"}`).join(", ");
+
+function entityCell({ entity }) {
+  return entityTypes(entity).map((type, index) => [
+    h("span.muted", null, `${index ? ", " : ""}${ENTITY_TYPES[type]} `),
+    entity[type] ?? badge("default", "info", "Applies to each one that has no quota of its own"),
+  ]);
+}
+
+/** Renders quotas in a dialog. */
+export function quotaSummary(label, quotas) {
+  const limits = ({ values }) => QUOTAS.filter(({ key }) => key in values).map((one) => h("div", null, `${one.label}: ${formatValue(one, values[one.key])}`));
+  const columns = [{ name: "Applies to", render: entityCell }, { name: "Limits", render: limits }];
+  return quotas.length > 0 && [h("h3", null, label), simpleTable({ label, columns, rows: quotas })];
+}
+
+export function quotasTab(page) {
+  let latest = null;
+  const canChange = (data) => !page.session.read_only && data.can_alter_quotas && Array.isArray(data.quotas);
+  const buttons = (quota) => canChange(latest) && [
+    rowButton("Edit quota", "Pencil", () => editQuota(page, latest, quota)),
+    rowButton("Delete quota", "Trash2", () => deleteQuota(page, quota), "danger"),
+  ];
+  const column = (one) => ({
+    name: one.label,
+    kind: "number",
+    width: "10rem",
+    sortBy: ({ values }) => values[one.key],
+    render: ({ values }) => (one.key in values ? formatValue(one, values[one.key]) : h("span.muted", null, "–")),
+  });
+  const list = table(page, {
+    label: "Quotas",
+    id: ({ entity }) => JSON.stringify(entity),
+    empty: "No quotas match the filter.",
+    columns: [{ name: "Applies to", sortBy: ({ entity }) => entityText(entity), render: entityCell }, ...QUOTAS.map(column), actionsColumn(buttons)],
+  });
+  const action = (data) => canChange(data) && button("Create quota", { kind: "primary", icon: "Plus", onclick: () => editQuota(page, data, null) });
+  const view = (data) => {
+    latest = data;
+    const note = "Each broker enforces a quota separately, by delaying the clients that exceed it. The most specific quota applies.";
+    if (!data.quotas.length) return unavailable(data.quotas, "quotas", "DESCRIBE_CONFIGS") ?? card({}, emptyState({ icon: "Gauge", title: "No quotas", text: note }));
+    const rows = data.quotas.filter(({ entity }) => matchesFilter(page, entityText(entity)));
+    return [
+      h("div.tools", null, urlSearchBox(page, "Filter quotas"), h("span.end.muted", null, plural(rows.length, "quota"))),
+      h("div.wide-table.quotas", null, list.view(rows)),
+      h("p.muted", null, note),
+    ];
+  };
+  return { action, view };
+}
+
+function valueFields({ key, label, unit, hint }, value) {
+  const [factor] = unit ? [1] : exactUnit(value ?? 1e6);
+  const input = h("input", { name: key, type: "number", min: 0, step: "any", placeholder: "Not set", value: value && value / factor });
+  return h("div.field-row", { "data-key": key }, field(label, input, hint),
+    !unit && field(`${label} unit`, select(BYTE_UNITS, { name: `${key}-unit`, value: factor })));
+}
+
+/** Opens the dialog that changes `original`, or that creates a quota if `original` is null. */
+function editQuota(page, data, original) {
+  const typesOf = (values) => (original ? entityTypes(original.entity) : (values.scope ?? "user").split(","));
+  const quotasOf = (values) => QUOTAS.filter((one) => Boolean(one.isForIp) === typesOf(values).includes("ip"));
+  const nameField = (type) => h("div", { "data-key": type },
+    field(ENTITY_TYPES[type], h("input", { name: type, autocomplete: "off" }), "Leave empty to set the default, for each one without its own quota."));
+  const target = (values) => {
+    const entity = original?.entity ?? Object.fromEntries(typesOf(values).map((type) => [type, values[type].trim() || null]));
+    const amount = ({ key, unit }) => (unit ? Number(values[key]) : Math.round(values[key] * values[`${key}-unit`]));
+    const limits = quotasOf(values).filter(({ key }) => values[key] !== "").map((one) => [one.key, amount(one)]);
+    if (!limits.length) throw new Error("Enter at least one limit.");
+    if (limits.some(([, limit]) => limit <= 0)) throw new Error("A limit must be greater than zero. Leave it empty for no limit.");
+    if (!original && data.quotas.some((quota) => entityText(quota.entity) === entityText(entity))) {
+      throw new Error(`${entityText(entity)} already has a quota. Edit it instead.`);
+    }
+    return { entity, values: Object.fromEntries(limits) };
+  };
+  openDialog(page, {
+    title: original ? `Edit quota: ${entityText(original.entity)}` : "Create quota",
+    action: original ? "Save" : "Create",
+    fields: (values) => [
+      !original && [field("Applies to", select(SCOPES, { name: "scope" })), typesOf(values).map(nameField)],
+      quotasOf(values).map((one) => valueFields(one, original?.values[one.key])),
+    ],
+    review: (values) => [
+      original && quotaSummary("Current", [original]),
+      quotaSummary("New", [target(values)]),
+      "Each broker delays the clients that exceed a limit. This affects running clients immediately.",
+    ],
+    submit: async (values) => {
+      const quota = target(values);
+      await post("/api/access/quotas", { entity: quota.entity, values: { ...removalsOf(original), ...quota.values } });
+      return "Saved the quota.";
+    },
+  });
+}
+
+const removalsOf = (quota) => Object.fromEntries(Object.keys(quota?.values ?? {}).map((key) => [key, null]));
+
+function deleteQuota(page, quota) {
+  openDialog(page, {
+    title: "Delete quota",
+    action: "Delete",
+    danger: true,
+    review: () => [quotaSummary("Quota to delete", [quota]), "These clients get the next most specific quota, such as a default, or else no limit."],
+    submit: async () => {
+      await post("/api/access/quotas", { entity: quota.entity, values: removalsOf(quota) });
+      return "Deleted the quota.";
+    },
+  });
+}

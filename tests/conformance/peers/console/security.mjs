@@ -1,0 +1,265 @@
+// Browser test of the Security and Transactions pages:
+//   node security.mjs CONSOLE READ_ONLY_CONSOLE BROKER THALWEG_BINARY ADMIN_CONFIG thalweg|kafka
+
+import { execFile, spawn } from "node:child_process";
+import { writeFileSync } from "node:fs";
+import { promisify } from "node:util";
+import { DEADLINE, allowFailedRequests, check, click, context, ensure, page, run, waitForText } from "./browser.mjs";
+import { writeHangingTransaction } from "./hanging.mjs";
+
+const [base, readOnly] = process.argv.slice(2, 4).map((address) => `http://${address}`);
+const [broker, binary, adminConfig, kind] = process.argv.slice(4);
+const dialog = page.locator("dialog[open]");
+const row = (...texts) => texts.reduce((rows, hasText) => rows.filter({ hasText }), page.locator("main .scroller tbody tr"));
+const clickInRow = (name, ...texts) => row(...texts).getByRole("button", { name, exact: true }).click();
+const tab = (name) => page.getByRole("navigation", { name: "Security" }).getByRole("link", { name }).click();
+const toast = (text) => waitForText(text, ".toasts");
+
+const cliArgs = (line, config = adminConfig) => [...line.split(" "), "-b", broker, "--command-config", config];
+const cli = async (line, config) => (await promisify(execFile)(binary, cliArgs(line, config))).stdout;
+
+async function eventually(description, condition) {
+  const deadline = Date.now() + DEADLINE;
+  while (!(await condition())) ensure(Date.now() < deadline, `timed out: ${description}`);
+}
+
+const awaitOutput = (line, pattern, isPresent = true) => eventually(`${line}: ${pattern}`, async () => pattern.test(await cli(line)) === isPresent);
+
+async function api(user, method, url, data) {
+  const headers = { "X-Thalweg-Console": "1", "Content-Type": "application/json", Authorization: `Basic ${btoa(user)}` };
+  return fetch(url, { method, headers, body: JSON.stringify(data) });
+}
+
+async function fill(fields) {
+  for (const [label, value] of Object.entries(fields)) {
+    const control = dialog.getByRole("combobox", { name: label, exact: true }).and(page.locator("select")).or(dialog.getByLabel(label, { exact: true }));
+    await ((await control.evaluate((node) => node.nodeName)) === "SELECT" ? control.selectOption(value) : control.fill(value));
+  }
+}
+
+async function confirm(action, message) {
+  await dialog.getByRole("button", { name: action, exact: true }).click();
+  await toast(message);
+  await dialog.waitFor({ state: "detached" });
+}
+
+async function logIn(url, user, password) {
+  allowFailedRequests();
+  await context.clearCookies();
+  await page.goto(url);
+  await page.getByLabel("Username").fill(user);
+  await page.getByLabel("Password").fill(password);
+  await click("Log in");
+  await page.getByRole("button", { name: "Log out" }).waitFor();
+}
+
+function awaitLogin(user, password, isAccepted) {
+  const jaas = `org.apache.kafka.common.security.scram.ScramLoginModule required username="${user}" password="${password}";`;
+  writeFileSync(`${adminConfig}.user`, `security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-512\nsasl.jaas.config=${jaas}\n`);
+  const attempt = () => cli("topic list", `${adminConfig}.user`).then(() => true, () => false);
+  return eventually(`login of ${user} is ${isAccepted}`, async () => (await attempt()) === isAccepted);
+}
+
+async function users() {
+  await logIn(`${base}/access`, "admin", "adm");
+  await waitForText("No users");
+  await click("Create user");
+  await fill({ Name: "billing" });
+  await click("Create");
+  const password = await page.getByLabel("Generated password").inputValue();
+  await check("the generated password");
+  await click("Done");
+  await awaitLogin("billing", password, true);
+  await clickInRow("Change password", "billing");
+  await fill({ Password: "typed", "SCRAM mechanisms": "SCRAM-SHA-512" });
+  await confirm("Change password", "Changed the password of billing.");
+  await awaitLogin("billing", "typed", true);
+  await awaitLogin("billing", password, false);
+  await awaitOutput("user list", /SCRAM-SHA-256/, false);
+  await click("Create user");
+  await fill({ Name: "billing" });
+  await click("Create");
+  await waitForText("user billing already exists");
+  await fill({ Name: "analytics", Password: "secret" });
+  await confirm("Create", "Created user analytics.");
+}
+
+async function acls() {
+  await page.goto(`${base}/access/acls`);
+  await waitForText("No ACLs");
+  await click("Create ACL");
+  await fill({ Principal: "billing", Topic: "orders.", "Topic match": "PREFIXED", Group: "billing" });
+  await check("the ACL form");
+  await click("Review");
+  await waitForText("This adds the first ACL for topics that start with orders., group billing");
+  await check("the ACL review");
+  await confirm("Create", "Created 2 ACLs.");
+  await click("Create ACL");
+  await fill({ Principal: "analytics", Host: "gateway", Permission: "DENY", Role: "custom", Resource: "payroll" });
+  for (const name of ["Read", "Write"]) await dialog.getByLabel(name, { exact: true }).check();
+  allowFailedRequests();
+  await click("Review");
+  await click("Create");
+  await waitForText("brokers do not resolve the host name gateway");
+  await click("Back");
+  await fill({ Host: "*" });
+  await click("Review");
+  await dialog.getByRole("button", { name: "Create", exact: true }).click();
+  await clickInRow("Edit ACL", "analytics", "Write");
+  await fill({ Host: "10.0.0.7" });
+  await click("Review");
+  await waitForText("ACLs to delete");
+  await confirm("Save", "Saved the ACL.");
+  await row("analytics", "Write", "any").waitFor({ state: "detached" });
+  await row("analytics", "Write", "10.0.0.7").waitFor();
+  await cli("acl allow analytics observe --whole-cluster");
+  await page.reload();
+  await row("Describe configs").waitFor();
+  await check("security-acls");
+  await clickInRow("Delete ACL", "Group");
+  await waitForText("This removes the last ACL for group billing");
+  await confirm("Delete", "Deleted the ACL.");
+  await page.getByLabel("Filter by principal").selectOption("User:billing");
+  await waitForText(/^1 ACL$/);
+  await row("orders.", "prefix").waitFor();
+
+  await tab("Check access");
+  await page.getByLabel("Principal").fill("billing");
+  await page.getByLabel("Resource name").fill("orders.eu");
+  await click("Check");
+  await waitForText("User:billing is allowed to READ TOPIC:orders.eu");
+  await check("security-check");
+  await page.getByLabel("Principal").fill("analytics");
+  await click("Check");
+  await waitForText("the resource has ACLs, but none allows the operation");
+}
+
+async function quotas() {
+  await page.goto(`${base}/access/quotas`);
+  await waitForText("No quotas");
+  for (const fields of [
+    { User: "billing", "Produce rate": "1.5", "Request time": "50" },
+    { "Applies to": "user,client-id", "Client ID": "backfill", "Consume rate": "20", "Consume rate unit": "MiB/s" },
+    { "Applies to": "ip", "IP address": "10.0.0.7", Connections: "5" },
+  ]) {
+    await click("Create quota");
+    await fill(fields);
+    await click("Review");
+    await confirm("Create", "Saved the quota.");
+  }
+  await awaitOutput("quota list", /producer_byte_rate +1500000/);
+  await row("default", "backfill", "20 MiB/s").waitFor();
+  await row("10.0.0.7").waitFor();
+  await check("security-quotas");
+  await clickInRow("Edit quota", "billing");
+  await fill({ "Request time": "" });
+  await check("the quota form");
+  await click("Review");
+  await confirm("Save", "Saved the quota.");
+  await awaitOutput("quota list", /request_percentage/, false);
+  await clickInRow("Delete quota", "10.0.0.7");
+  await confirm("Delete", "Deleted the quota.");
+  await awaitOutput("quota list", /10\.0\.0\.7/, false);
+  await awaitOutput("quota list", /producer_byte_rate +1500000/);
+}
+
+async function deleteUsers() {
+  await page.goto(`${base}/access`);
+  await row("billing").waitFor();
+  await check("security-users");
+  await clickInRow("Delete user", "billing");
+  for (const option of [/1 ACL/, /quotas/]) await dialog.getByLabel(option).check();
+  await click("Review");
+  await waitForText("Quotas to delete");
+  await check("the deletion of a user");
+  await fill({ "Type billing to confirm": "billing" });
+  await confirm("Delete", "Deleted user billing.");
+  for (const list of ["user list", "acl list", "quota list"]) await awaitOutput(list, /billing/, false);
+  await awaitOutput("acl list", /analytics/);
+  await awaitOutput("quota list", /backfill/);
+}
+
+async function transactions() {
+  await cli("topic create payments --partitions 1");
+  await cli("topic create ledger --partitions 1");
+  const producer = spawn(binary, cliArgs("produce payments --transaction"), { stdio: ["pipe", "ignore", "ignore"] });
+  process.on("exit", () => producer.kill("SIGKILL"));
+  producer.stdin.write("uncommitted\n");
+  const hanging = { user: "admin", password: "adm", topic: "ledger", producerId: 4242, timestamp: Date.now() - 3_600_000 };
+  await eventually("the hanging write", async () => (await writeHangingTransaction(broker, hanging)) === 0);
+  await awaitOutput("transaction list", /Ongoing/);
+  await page.goto(`${base}/transactions?idle=0`);
+  await row("Ongoing", "payments-0").waitFor();
+  await row("ledger-0", "4242").waitFor();
+  ensure((await row("payments-0").count()) === 1, "a healthy transaction is listed as hanging");
+  await check("transactions");
+  const [{ id, started_ms }] = (await (await api("admin:adm", "GET", `${base}/api/transactions`)).json()).transactions;
+  const stale = await api("admin:adm", "POST", `${base}/api/transactions/abort`, { id, started_ms: started_ms - 1 });
+  ensure(stale.status === 409, `the abort of an earlier transaction returned ${stale.status}`);
+  await clickInRow("Abort", "payments-0");
+  await waitForText("The producer is fenced");
+  await check("the abort dialog");
+  await confirm("Abort transaction", "Aborted the transaction of");
+  await waitForText("No open transactions");
+  await awaitOutput("transaction list", /Ongoing/, false);
+
+  // A user who cannot see all transactional IDs cannot tell a hanging transaction from a healthy one.
+  await cli("acl allow analytics describe --transactional-id *");
+  await eventually("the denied search", async () => (await api("alice:ali", "GET", `${base}/api/transactions/hanging`)).status === 403);
+  await clickInRow("Abort", "ledger-0");
+  await fill({ "Type ledger-0 to confirm": "ledger-0" });
+  await confirm("Abort transaction", "Aborted the hanging transaction in ledger-0.");
+  await waitForText("No hanging transactions");
+  await awaitOutput("transaction hanging", /no hanging transactions/);
+}
+
+async function restrictedAccess() {
+  await logIn(`${base}/access`, "alice", "ali");
+  for (const [name, text] of [["Users", "users"], ["ACLs", "ACLs"], ["Quotas", "quotas"]]) {
+    await tab(name);
+    await waitForText(`You are not allowed to view ${text}`);
+  }
+  await tab("Audit log");
+  await waitForText(kind === "kafka" ? "No audit log" : "You are not allowed to view the audit log");
+  await check("security without permission");
+  const acl = { principal: "User:alice", host: "*", permission: "ALLOW", operation: "ALL", type: "TOPIC", name: "*", pattern: "LITERAL" };
+  const changes = [["users", { name: "eve" }], ["acls", { add: [acl] }], ["quotas", { entity: { user: "a" }, values: { request_percentage: 1 } }]];
+  for (const [user, url] of [["alice:ali", base], ["admin:adm", readOnly]]) {
+    for (const [path, body] of changes) {
+      const { status } = await api(user, "POST", `${url}/api/access/${path}`, body);
+      ensure(status === 403, `${user} changed ${path} at ${url}: status ${status}`);
+    }
+  }
+  await logIn(`${readOnly}/access/acls`, "admin", "adm");
+  await row("analytics").first().waitFor();
+  ensure((await page.getByRole("button", { name: /(Create|Edit|Delete) ACL/ }).count()) === 0, "a read-only console offers changes");
+}
+
+async function auditLog() {
+  if (kind === "kafka") return;
+  await cli("group reset-offsets reports --topic payments --to-earliest --execute");
+  await api("admin:adm", "POST", `${base}/api/topics/payments/configs`, { "retention.ms": "86400000" });
+  await logIn(`${base}/access/audit?kind=changes`, "admin", "adm");
+  for (const change of [
+    "set a SCRAM credential for user billing",
+    "deleted a SCRAM credential of user billing",
+    "created ACL DENY User:analytics from 10.0.0.7: WRITE on TOPIC:LITERAL:payroll",
+    "deleted ACL ALLOW User:billing from *: READ on GROUP:LITERAL:billing",
+    "set quota producer_byte_rate of user billing to 1500000",
+    "removed quota connection_creation_rate of ip 10.0.0.7",
+    "created topic payments",
+    "set retention.ms of topic payments to 86400000",
+    "set the offsets of group reports: payments-0 to 0",
+    "a new producer for transactional ID thalweg-produce-",
+    "abort the transaction of producer 4242 in ledger-0",
+  ]) await row("User:admin", change).first().waitFor();
+  await click("All");
+  await row("Denied").first().waitFor();
+  await check("security-audit");
+  await click("Denied");
+  await page.getByLabel("Filter the audit log").fill("CreateAcls");
+  await waitForText(/^1 entry$/);
+  await row("User:alice", "Denied", "ALTER CLUSTER").waitFor();
+}
+
+await run(users, acls, quotas, deleteUsers, transactions, restrictedAccess, auditLog);
