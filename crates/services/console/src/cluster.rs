@@ -1,149 +1,57 @@
-//! Cluster page: brokers and their disks, controllers, health problems with their causes, and reassignments.
+//! Cluster page: brokers and their disks, controllers, health problems with their causes, and leader elections.
 
 use crate::UserContext;
-use crate::query::Query;
 use crate::response::{self, HandlerResult, HttpError, ok_json_response};
-use client::plan::{ClusterLoad, ExecutionOptions, PlannedReassignment, Reason, Schedule, plan_balance, plan_drain};
-use client::{Admin, BrokerNode, Error, LogDirDescription, QuorumDescription, QuorumReplica};
+use client::{Admin, BrokerNode, Error, LogDirDescription, PartitionMetadata, QuorumDescription, QuorumReplica};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
-use std::rc::Rc;
 
 /// Maximum number of health findings to list. The most serious come first.
 pub(crate) const MAX_LISTED_FINDINGS: usize = 200;
 
-/// The state of a plan that the console executes in the background.
-pub(crate) struct PlanExecution {
-    is_running: bool,
-    /// The latest progress report, or the outcome.
-    status: String,
-}
-
 pub(crate) async fn get_cluster(ctx: &UserContext) -> HandlerResult {
     let admin = &ctx.admin;
     let described = admin.describe_cluster().await?;
+    let topics = admin.list_topics().await?;
+    let partitions = || topics.iter().flat_map(|topic| &topic.partitions);
     let mut brokers = Vec::new();
     for (node, is_fenced) in &described.brokers {
-        brokers.push(broker_json(admin, node, *is_fenced, described.controller_id).await);
+        let mut broker = broker_json(admin, node, *is_fenced, described.controller_id).await;
+        broker["replicas"] = json!(partitions().filter(|one| one.replicas.contains(&node.id)).count());
+        broker["leaders"] = json!(partitions().filter(|one| one.leader == node.id).count());
+        brokers.push(broker);
     }
-    let moves = admin.reassignments().await.map(|moves| {
-        let one = |one: client::Reassignment| {
-            json!({"topic": one.topic, "partition": one.partition, "adding": one.adding, "removing": one.removing})
-        };
-        Value::from(moves.into_iter().map(one).collect::<Vec<_>>())
-    });
     let features = admin.features().await.map(|features| {
         let level = |one: &client::FeatureLevel| json!({"name": one.name, "level": one.finalized});
         Value::from(features.iter().filter(|one| one.finalized.is_some()).map(level).collect::<Vec<_>>())
     });
-    let execution =
-        ctx.plan_execution.borrow().as_ref().map(|one| json!({"is_running": one.is_running, "status": one.status}));
     Ok(ok_json_response(&json!({
         "id": described.cluster_id,
         "brokers": brokers,
+        "partitions": partitions().count(),
+        "electable": partitions().filter(|one| can_elect_preferred_leader(one)).count(),
         "quorum": value_or_error_json(admin.describe_quorum().await.map(|found| quorum_json(&found))),
         "problems": value_or_error_json(admin.check_health().await.map(|health| health_problems(&health))),
-        "moves": value_or_error_json(moves),
-        "execution": execution,
         "features": value_or_error_json(features),
     })))
 }
 
-/// Returns a partition reassignment plan. If the `drain` query parameter names a broker, the plan moves all replicas
-/// off that broker. Otherwise it balances the replicas evenly.
-pub(crate) async fn plan_reassignment(ctx: &UserContext, query: &Query) -> HandlerResult {
-    let cluster = ctx.admin.cluster_load().await?;
-    let moves = match query.get_parsed::<i32>("drain")? {
-        Some(broker) => plan_drain(&cluster, broker).map_err(|reason| HttpError::new(422, reason))?,
-        None => plan_balance(&cluster),
-    };
-    let one = |one: &PlannedReassignment| {
-        json!({
-            "topic": one.current.topic, "partition": one.current.partition, "from": one.current.replicas, "to": one.target_replicas,
-            "new_replicas": one.added_replicas().count(), "reason": one.reason.to_string(),
-        })
-    };
-    Ok(ok_json_response(&json!({"moves": moves.iter().map(one).collect::<Vec<_>>()})))
+fn can_elect_preferred_leader(partition: &PartitionMetadata) -> bool {
+    partition
+        .replicas
+        .first()
+        .is_some_and(|preferred| *preferred != partition.leader && partition.isr.contains(preferred))
 }
 
-/// Starts to execute the partition reassignments listed in the request body, in throttled batches. Each entry's `to`
-/// field lists the target replicas. The optional `drain` field names the broker being drained, which may be offline.
-///
-/// If every `to` is null, cancels the listed reassignments instead.
-pub(crate) async fn execute_reassignment(ctx: &Rc<UserContext>, body: &Value) -> HandlerResult {
-    let invalid =
-        || HttpError::bad_request("`moves` must be a list of {\"topic\": .., \"partition\": .., \"to\": [..]}");
-    let as_i32 = |value: &Value| value.as_i64().and_then(|number| i32::try_from(number).ok());
-    let number = |value: &Value| as_i32(value).ok_or_else(invalid);
-    let mut moves = Vec::new();
-    for one in body["moves"].as_array().ok_or_else(invalid)? {
-        let to = match &one["to"] {
-            Value::Null => None,
-            to => Some(to.as_array().ok_or_else(invalid)?.iter().map(number).collect::<Result<Vec<i32>, _>>()?),
-        };
-        moves.push((one["topic"].as_str().ok_or_else(invalid)?.to_owned(), number(&one["partition"])?, to));
+/// Moves the leadership of every partition to its preferred replica, if that replica is in sync.
+pub(crate) async fn elect_preferred_leaders(ctx: &UserContext) -> HandlerResult {
+    let mut partitions = Vec::new();
+    for topic in ctx.admin.list_topics().await? {
+        let electable = topic.partitions.iter().filter(|one| can_elect_preferred_leader(one));
+        partitions.extend(electable.map(|one| (topic.name.clone(), one.partition)));
     }
-    let drained = match &body["drain"] {
-        Value::Null => None,
-        id => Some(as_i32(id).ok_or_else(|| HttpError::bad_request("`drain` must be a broker ID"))?),
-    };
-    if moves.iter().all(|(_, _, to)| to.is_none()) {
-        let rejected = ctx.admin.reassign(&moves).await?;
-        client::PartitionFailure::check(rejected).map_err(|error| HttpError::new(422, error.to_string()))?;
-    } else {
-        let cluster = ctx.admin.cluster_load().await?;
-        let schedule = Schedule::new(&cluster, requested_plan(&cluster, &moves)?);
-        ctx.admin.check_plan_can_start(&cluster, drained).await.map_err(|error| match error {
-            Error::Invalid(reason) => HttpError::new(409, reason),
-            other => HttpError::from(other),
-        })?;
-        start_execution(Rc::clone(ctx), schedule, drained)?;
-    }
-    Ok(ok_json_response(&json!({"moved": moves.len()})))
-}
-
-/// Combines the requested target replicas with the partitions' current replicas and sizes.
-fn requested_plan(
-    cluster: &ClusterLoad,
-    moves: &[(String, i32, Option<Vec<i32>>)],
-) -> Result<Vec<PlannedReassignment>, HttpError> {
-    let mut assignments: BTreeMap<_, _> =
-        cluster.assignments.iter().map(|one| ((one.topic.as_str(), one.partition), one)).collect();
-    let mut plan = Vec::new();
-    for (topic, partition, to) in moves {
-        let Some(target_replicas) = to.clone() else {
-            return Err(HttpError::bad_request("a request cannot both start and cancel reassignments"));
-        };
-        let Some(current) = assignments.remove(&(topic.as_str(), *partition)) else {
-            return Err(HttpError::new(422, format!("{topic}-{partition} does not exist or is listed twice")));
-        };
-        plan.push(PlannedReassignment { current: current.clone(), target_replicas, reason: Reason::Requested });
-    }
-    Ok(plan)
-}
-
-/// Executes a plan in a background task, with the user's permissions. Fails if the user's previous plan is running.
-fn start_execution(ctx: Rc<UserContext>, schedule: Schedule, drained: Option<i32>) -> Result<(), HttpError> {
-    if ctx.plan_execution.borrow().as_ref().is_some_and(|execution| execution.is_running) {
-        return Err(HttpError::new(409, "your previous plan is still running: wait until it completes"));
-    }
-    set_execution_status(&ctx, true, "started");
-    tokio::task::spawn_local(async move {
-        let options = ExecutionOptions { drained, ..ExecutionOptions::default() };
-        let report = |status: &str| set_execution_status(&ctx, true, status);
-        match ctx.admin.execute_plan(schedule, &options, std::future::pending(), &report).await {
-            Ok(()) => set_execution_status(&ctx, false, "completed"),
-            Err(error) => {
-                tracing::warn!(%error, "failed to execute a reassignment plan");
-                set_execution_status(&ctx, false, &error.to_string());
-            }
-        }
-    });
-    Ok(())
-}
-
-fn set_execution_status(ctx: &UserContext, is_running: bool, status: &str) {
-    *ctx.plan_execution.borrow_mut() = Some(PlanExecution { is_running, status: status.to_owned() });
+    let failures = ctx.admin.elect_leaders(Some(&partitions), false).await?;
+    client::PartitionFailure::check(failures).map_err(HttpError::from)?;
+    Ok(ok_json_response(&json!({"elected": partitions.len()})))
 }
 
 /// Returns the JSON for one section of a response. If the section could not be loaded, for example because the user is
@@ -160,7 +68,10 @@ async fn broker_json(admin: &Admin, node: &BrokerNode, is_fenced: bool, controll
             value_or_error_json(dirs.map(|dirs| dirs.iter().map(log_dir).collect()))
         }
     };
+    // Apache Kafka reports no version. If the request fails, `log_dirs` already shows that the broker is unreachable.
+    let status = if is_fenced { None } else { admin.broker_status(node.id, 0).await.ok() };
     json!({
+        "version": status.and_then(|status| status.version),
         "id": node.id, "address": node.address(), "rack": node.rack, "is_online": !is_fenced,
         "is_controller": node.id == controller, "log_dirs": dirs,
     })
@@ -202,24 +113,4 @@ fn health_problems(health: &client::ClusterHealth) -> Value {
         "count": findings.len(), "listed": findings.iter().take(MAX_LISTED_FINDINGS).map(finding).collect::<Vec<_>>(),
         "brokers": health.brokers, "topics": health.topics, "partitions": health.partitions,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{ClusterLoad, requested_plan};
-    use client::plan::ReplicaAssignment;
-
-    #[test]
-    fn requested_plan_has_current_replicas_and_rejects_invalid_entries() {
-        let current = ReplicaAssignment { topic: "t".to_owned(), partition: 0, replicas: vec![1], size_bytes: 7 };
-        let cluster = ClusterLoad { assignments: vec![current.clone()], ..ClusterLoad::default() };
-        let entry = |partition: i32, to: Option<Vec<i32>>| ("t".to_owned(), partition, to);
-        let plan = requested_plan(&cluster, &[entry(0, Some(vec![2]))]).unwrap();
-        assert_eq!((&plan[0].current, &plan[0].target_replicas), (&current, &vec![2]));
-        for (second, status) in [(entry(0, Some(vec![3])), 422), (entry(1, Some(vec![3])), 422), (entry(1, None), 400)]
-        {
-            let error = requested_plan(&cluster, &[entry(0, Some(vec![2])), second]).unwrap_err();
-            assert_eq!(error.status(), status);
-        }
-    }
 }

@@ -1,72 +1,161 @@
-// Cluster page: health problems, brokers and their disks, controllers, and partition reassignments.
+// Cluster page: health problems, brokers and their disks, controllers, and broker configs.
 
-import { get, post } from "../lib/api.js";
+import { get, path, post } from "../lib/api.js";
+import { openDialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
-import { bar } from "../lib/ui.js";
-import { count, duration, plural, size } from "../lib/format.js";
+import { UNKNOWN, count, duration, plural, size } from "../lib/format.js";
+import { badge, bar, button, callout, card, details, grid, loading, pageHeader, select, simpleTable, stats, tabs } from "../lib/ui.js";
+import { configTable, unavailable } from "./configs.js";
+import { openPlanDialog, reassignmentsTab } from "./reassignments.js";
 
-const simpleTable = (headings, rows, label) => h("div.scroller.compact", { tabindex: 0, role: "region", "aria-label": label }, h("table.rows", null,
-  h("thead", null, h("tr", null, headings.map((title) => h("th", { scope: "col" }, title)))), h("tbody", null, rows)));
+const TABS = [["", "Brokers", brokersTab], ["configs", "Configuration", configsTab], ["reassignments", "Reassignments", reassignmentsTab]];
 
 export function cluster(page) {
-  let data = null;
-  let planned = null;
-  const set = (next) => {
-    planned = next;
-    page.update();
-  };
-  const plan = (title, parameters) => async () => {
-    try {
-      set({ title, ...parameters, ...(await get("/api/cluster/plan", parameters)) });
-    } catch (error) {
-      set({ title, moves: [], errorMessage: error.message });
-    }
-  };
-  async function execute(moves) {
-    try {
-      await post("/api/cluster/moves", { moves, drain: planned.drain });
-      set(null);
-    } catch (error) {
-      set({ ...planned, errorMessage: error.message });
-    }
-  }
-  const dialog = ({ title, moves, errorMessage }) => h("dialog.wide-dialog", { "aria-labelledby": "plan", onclose: () => set(null) },
-    h("h2", { id: "plan" }, title),
-    h("p", null, moves.length ? `${plural(moves.length, "partition")} will be reassigned; ${plural(moves.reduce((sum, item) => sum + item.new_replicas, 0), "replica")} will be copied, in throttled batches.` : errorMessage ? "" : "No reassignments are needed."),
-    moves.length > 0 && simpleTable(["Partition", "Current replicas", "Target replicas", "Reason"], moves.slice(0, 500).map((item) => h("tr", { "data-key": `${item.topic} ${item.partition}` }, h("td", null, `${item.topic}-${item.partition}`), h("td", null, item.from.join(", ")), h("td", null, item.to.join(", ")), h("td", null, item.reason))), "Plan"),
-    h("p.bad", { role: "alert" }, errorMessage),
-    h("div.buttons", null, moves.length > 0 && h("button.primary", { type: "button", onclick: () => execute(moves) }, "Reassign"), h("button", { type: "button", onclick: () => set(null) }, "Cancel")));
+  const current = TABS.find(([key]) => key === page.parts[1]) ?? TABS[0];
+  const state = { cluster: null };
   page.every(5000, async () => {
-    data = await get("/api/cluster", {}, page.signal);
+    state.cluster = await get("/api/cluster", {}, page.signal);
   });
-  const unavailable = (part) => part.error_message && h("p.muted", null, `Unavailable: ${part.error_message}.`);
-  const disk = (dir) => h("div.disk", null, h("span", null, dir.path),
-    dir.error ? h("span.tag.bad", null, `offline: ${dir.error}`)
-      : dir.disk === null ? h("span.muted", null, `${size(dir.bytes)} of records`)
-        : [bar(dir.disk - dir.free, dir.disk, `Disk usage of ${dir.path}`), h("span.muted", null, `${size(dir.bytes)} of records, ${size(dir.free)} of ${size(dir.disk)} free`)]);
-  const broker = (item) => h("tr", { "data-key": String(item.id) },
-    h("td", null, `${item.id} `, !item.is_online && h("span.tag.bad", null, "offline")),
-    h("td", null, item.address, item.rack && h("span.muted", null, `, rack ${item.rack}`),
-      !page.session?.read_only && data.brokers.length > 1 && h("button.muted", { type: "button", onclick: plan(`Drain broker ${item.id}`, { drain: item.id }) }, "Drain")),
-    h("td", null, unavailable(item.log_dirs) ?? item.log_dirs.map(disk)));
-  const problem = (item) => h(item.severity === "warning" ? "li.note.warning" : "li.note.error", { "data-key": `${item.subject} ${item.fix}` }, h("span.severity", null, item.severity === "warning" ? "Warning" : "Error"),
-    h("p", null, h("strong", null, item.subject), ` ${item.reason}.`), h("p.next", null, h("span.muted", null, "Suggested action: "), item.fix));
-  const voter = (leader) => (item) => h("tr", { "data-key": String(item.node) }, h("td", null, `${item.node} `, item.node === leader && h("span.tag", null, "active")), h("td", null, count(item.end)), h("td", null, item.behind_ms === null ? "unreachable" : item.behind_ms < 1000 ? "caught up" : `${duration(item.behind_ms / 1000)} behind`));
-  const move = (item) => h("li", null, `${item.topic}-${item.partition}`, item.adding.length > 0 && `: adding a replica on broker ${item.adding.join(", ")}`, item.removing.length > 0 && `; removing the replica on broker ${item.removing.join(", ")}`);
-  const view = () => {
-    if (!data) return [h("h1", null, "Cluster"), h("p.muted", null, page.errorMessage ? "No data available." : "Loading …")];
-    const { problems, quorum, moves, execution, features, brokers } = data;
+  const content = current[2](page, state);
+  const actions = ({ brokers, electable }) => [
+    electable > 0 && button("Elect preferred leaders", { icon: "RefreshCw", onclick: () => openElectionDialog(page, electable) }),
+    brokers.length > 1 && button("Balance", { kind: "primary", icon: "Scale", onclick: () => openPlanDialog(page) }),
+  ];
+  const view = () => [
+    pageHeader({
+      title: "Cluster",
+      badges: state.cluster && healthBadge(state.cluster.problems),
+      subtitle: state.cluster && `Cluster ID ${state.cluster.id}`,
+      actions: state.cluster && !page.session.read_only && actions(state.cluster),
+    }),
+    tabs("Cluster views", TABS.map(([key, label]) => ({ label, href: key ? path("cluster", key) : "/cluster", current: key === current[0] }))),
+    state.cluster ? content() : loading(page),
+  ];
+  return { title: "Cluster", view };
+}
+
+const problemTone = (problem) => (problem.severity === "warning" ? "warn" : "bad");
+
+function healthBadge(problems) {
+  if (problems.error_message) return null;
+  return problems.count ? badge(plural(problems.count, "problem"), problemTone(problems.listed[0])) : badge("Healthy", "good");
+}
+
+function openElectionDialog(page, electable) {
+  openDialog(page, {
+    title: "Elect preferred leaders?",
+    action: "Elect leaders",
+    review: async () => [
+      `The leadership of ${plural(electable, "partition")} moves to the preferred replica, which is in sync.`,
+      "No data is copied or lost. Clients of these partitions reconnect to the new leader.",
+    ],
+    submit: async () => `Elected the preferred leader of ${plural((await post("/api/cluster/elections", {})).elected, "partition")}.`,
+  });
+}
+
+function brokersTab(page, state) {
+  return () => {
+    const { problems, quorum, features, brokers } = state.cluster;
     return [
-      h("div.head", null, h("h1", null, "Cluster"), h("span.muted", null, data.id),
-        !page.session?.read_only && brokers.length > 1 && h("button", { type: "button", onclick: plan("Balance replicas across brokers", {}) }, "Balance")),
-      unavailable(problems) ?? (problems.count ? h("ul.notes", null, problems.listed.map(problem), problems.count > problems.listed.length && h("li.muted", null, `and ${count(problems.count - problems.listed.length)} more`)) : h("p.success", null, `${plural(problems.partitions, "partition")} of ${plural(problems.topics, "topic")}: none are offline or under-replicated.`)),
-      h("h2", null, "Brokers"), simpleTable(["Broker", "Address", "Disks"], brokers.map(broker), "Brokers"),
-      h("h2", null, "Controllers"), unavailable(quorum) ?? simpleTable(["Node", "Log end offset", "State"], quorum.voters.map(voter(quorum.leader)), "Controllers"),
-      h("h2", null, "Partition reassignments"), unavailable(moves) ?? (moves.length ? h("ul.plain", null, moves.map(move)) : h("p.muted", null, "No reassignments in progress.")),
-      execution && h("p", { role: "status" }, `${execution.is_running ? "Your running plan" : "Your last plan"}: ${execution.status}.`),
-      h("h2", null, "Feature levels"), unavailable(features) ?? h("p", null, features.map((item) => h("span.tag", null, `${item.name} ${item.level}`))),
-      planned && dialog(planned),
+      keyFigures(state.cluster),
+      problems.count > 0 && problemsCard(problems),
+      card({ title: "Brokers", flush: true }, brokerTable(page, brokers)),
+      grid(
+        card({
+          title: "Controllers",
+          subtitle: quorum.voters && `Leader epoch ${quorum.epoch}, high watermark ${count(quorum.committed)}`,
+          flush: Boolean(quorum.voters),
+        }, unavailable(quorum) ?? quorumTable(quorum)),
+        card({ title: "Feature levels" }, unavailable(features) ?? details(features.map(({ name, level }) => [name, String(level)])))),
     ];
   };
-  return { title: "Cluster", view };
+}
+
+function keyFigures({ brokers, partitions, quorum, electable }) {
+  const online = brokers.filter((broker) => broker.is_online);
+  const dirs = online.flatMap((broker) => (broker.log_dirs.error_message ? [] : broker.log_dirs));
+  return stats([
+    { label: "Brokers online", value: `${online.length} of ${brokers.length}`, tone: online.length < brokers.length ? "bad" : null },
+    { label: "Active controller", value: Number.isInteger(quorum.leader) ? `Node ${quorum.leader}` : UNKNOWN, hint: quorum.voters && plural(quorum.voters.length, "voter") },
+    { label: "Partitions", value: count(partitions), hint: electable ? `${count(electable)} not on the preferred leader` : null },
+    { label: "Replicas", value: count(brokers.reduce((sum, broker) => sum + broker.replicas, 0)) },
+    { label: "Log size", value: size(dirs.length ? dirs.reduce((sum, dir) => sum + dir.bytes, 0) : null), hint: "All replicas" },
+  ]);
+}
+
+function problemsCard({ listed, count: total }) {
+  const problem = (item) => callout(problemTone(item),
+    h("p", null, h("strong", null, item.subject), ` ${item.reason}.`), h("p", null, "Suggested action: ", item.fix));
+  return card({ title: "Problems" }, listed.map(problem), total > listed.length && h("p.muted", null, `and ${count(total - listed.length)} more`));
+}
+
+function disk(dir) {
+  const usage = () => [
+    dir.disk !== null && bar(dir.disk - dir.free, dir.disk, `Disk usage of ${dir.path}`),
+    `${size(dir.bytes)} of logs`,
+    dir.disk !== null && h("span.muted", null, `, ${size(dir.free)} free`),
+  ];
+  return h("div.log-dir", null, h("p", null, dir.error ? badge(`offline: ${dir.error}`, "bad") : usage()), h("p.muted", { title: dir.path }, dir.path));
+}
+
+function brokerTable(page, brokers) {
+  const actions = ({ id }) => [
+    !page.session.read_only && brokers.length > 1 && button("Drain", { icon: "LogOut", small: true, "aria-label": `Drain broker ${id}`, onclick: () => openPlanDialog(page, id) }),
+    button(`Configs of broker ${id}`, { icon: "Settings", iconOnly: true, small: true, href: `/cluster/configs?broker=${id}` }),
+  ];
+  const disks = ({ log_dirs: dirs }) => (dirs.error_message ? h("span.muted", null, dirs.error_message) : dirs.map(disk));
+  return simpleTable({
+    label: "Brokers",
+    id: (broker) => String(broker.id),
+    rows: brokers,
+    columns: [
+      { name: "ID", render: (broker) => h("strong", null, String(broker.id)) },
+      { name: "State", render: (broker) => (broker.is_online ? badge("Online", "good") : badge("Offline", "bad")) },
+      { name: "Address", kind: "wide", render: (broker) => broker.address },
+      { name: "Rack", kind: "wide", render: (broker) => broker.rack ?? UNKNOWN },
+      { name: "Version", kind: "wide", render: (broker) => broker.version ?? h("span", { title: "The broker does not report its version" }, UNKNOWN) },
+      { name: "Replicas", kind: "number", render: (broker) => count(broker.replicas) },
+      { name: "Leaders", kind: "number wide", render: (broker) => count(broker.leaders) },
+      { name: "Disks", kind: "wide", render: disks },
+      { name: "Actions", kind: "row-actions", render: actions },
+    ],
+  });
+}
+
+function quorumTable({ leader, voters, observers }) {
+  const role = (replica) => (replica.node === leader ? badge("Active", "info") : badge(voters.includes(replica) ? "Voter" : "Observer"));
+  const progress = ({ behind_ms: behind }) => {
+    if (behind === null) return badge("Unreachable", "bad");
+    return behind < 2000 ? badge("Caught up", "good") : badge(`${duration(behind / 1000)} behind`, "warn");
+  };
+  return simpleTable({
+    label: "Controllers",
+    rows: [...voters, ...observers],
+    columns: [
+      { name: "Node", render: (replica) => String(replica.node) },
+      { name: "Role", render: role },
+      { name: "State", render: progress },
+      { name: "Log end offset", kind: "number", render: (replica) => (replica.end < 0 ? UNKNOWN : count(replica.end)) },
+    ],
+  });
+}
+
+function configsTab(page, state) {
+  const broker = page.query.get("broker") ?? "default";
+  const url = path("api", "cluster", "configs", broker);
+  let configs = null;
+  page.every(15000, async () => {
+    configs = (await get(url, {}, page.signal)).configs;
+  });
+  const table = configTable(page, {
+    scope: broker === "default" ? "every broker that does not override it" : `broker ${broker}`,
+    effect: (changes) => Object.keys(changes).some((name) => /^log\.(retention\.|cleanup\.policy)/.test(name))
+      && callout("warn", "Every topic without its own setting follows this config. Records that it no longer retains are deleted permanently."),
+    save: (changes) => post(url, changes),
+  });
+  return () => {
+    const options = [["default", "Cluster-wide"], ...state.cluster.brokers.map(({ id }) => [id, `Broker ${id}`])];
+    const scope = select(options, { "aria-label": "Scope", value: broker, onchange: (event) => page.go(`/cluster/configs?broker=${event.target.value}`) });
+    return configs ? table(configs, scope) : [h("div.tools", null, scope), loading(page)];
+  };
 }

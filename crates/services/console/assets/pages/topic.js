@@ -1,138 +1,185 @@
-// Topic page: record search and live tail, partitions, consumer groups and configuration.
+// Topic page: its header and key figures, and the Partitions and Consumers tabs.
 
 import { get, path, post, remove } from "../lib/api.js";
 import { openDialog } from "../lib/dialog.js";
 import { h, table } from "../lib/dom.js";
+import { UNKNOWN, count, duration, formatLag, plural, size } from "../lib/format.js";
+import { stateBadge } from "../lib/lag.js";
+import { badge, button, callout, details, emptyState, field, loading, pageHeader, tabs } from "../lib/ui.js";
+import { byName } from "./configs.js";
+import { openMoveDialog } from "./reassignments.js";
 import { records } from "./topic-records.js";
-import { consumersByTopic } from "./topics.js";
-import { count, duration, plural, size, formatLag } from "../lib/format.js";
+import { formatConfig, groupTable, isActive, policies, settingsTab, withEstimate } from "./topic-settings.js";
+import { tiersTab } from "./topic-tiers.js";
 
-const TABS = [["", "Records"], ["partitions", "Partitions"], ["readers", "Consumers"], ["settings", "Configuration"]];
+const TABS = [
+  ["", "Records", records],
+  ["partitions", "Partitions", partitionsTab],
+  ["consumers", "Consumers", consumersTab],
+  ["settings", "Configuration", settingsTab],
+  ["tiers", "Tiered storage", tiersTab],
+];
 
 export function topic(page) {
-  const [, name, tab = ""] = page.parts;
-  const state = { topic: null };
+  const name = page.parts[1];
+  const current = TABS.find(([key]) => key === page.parts[2]) ?? TABS[0];
+  const state = { topic: null, configs: null, configsError: null };
   page.every(5000, async () => {
     state.topic = await get(path("api", "topics", name), {}, page.signal);
+    state.configsError = state.topic.configs.error_message ?? null;
+    state.configs = state.configsError ? null : state.topic.configs;
   });
-  const inner = { "": records, partitions, consumersByTopic: consumersTab, settings }[tab] ?? records;
-  const view = inner(page, name, state);
-  const link = ([key, title]) => h("a", { href: key ? path("topics", name, key) : path("topics", name), "aria-current": key === tab ? "page" : null }, title);
-  return {
-    title: name,
-    view: () => [
-      h("div.head", null, h("h1", null, name), h("span.muted", null, state.topic && summary(state.topic)),
-        state.topic?.has_hidden && h("span.tag", { title: "The console was started with --console-hide" }, "masked fields")),
-      h("div.tabs", null, h("nav", { "aria-label": "Topic tabs" }, TABS.map(link)), view.actions?.()),
-      view(),
-    ],
+  const content = current[2](page, name, state);
+  const actions = () => [
+    button("Add partitions", { icon: "Plus", onclick: () => openPartitionsDialog(page, state.topic) }),
+    button("Delete topic", { kind: "danger", icon: "Trash2", onclick: () => openDeletionDialog(page, state.topic) }),
+  ];
+  const view = () => [
+    pageHeader({
+      title: name,
+      parent: { label: "Topics", href: "/topics" },
+      badges: state.topic && badges(state),
+      actions: state.topic && !page.session.read_only && actions(),
+    }),
+    keyFigures(state),
+    tabs("Topic tabs", TABS.map(([key, label]) => ({ label, href: key ? path("topics", name, key) : path("topics", name), current: key === current[0] }))),
+    content(),
+  ];
+  return { title: name, view };
+}
+
+function badges({ topic, configs }) {
+  const value = (key) => configs?.find((config) => config.name === key)?.value ?? "";
+  const offline = topic.partitions.filter((item) => item.leader === null).length;
+  const underReplicated = topic.partitions.filter((item) => item.leader !== null && item.in_sync.length < item.replicas.length).length;
+  return [
+    offline > 0 && badge(`${count(offline)} offline`, "bad"),
+    underReplicated > 0 && badge(`${count(underReplicated)} under-replicated`, "warn"),
+    offline + underReplicated === 0 && badge("Healthy", "good"),
+    topic.is_internal && badge("internal"),
+    policies(value("cleanup.policy")).includes("compact") && badge("compacted", "info"),
+    value("remote.storage.enable") === "true" && badge("tiered", "info"),
+    topic.has_hidden && badge("masked fields", null, "The console was started with --console-hide"),
+  ];
+}
+
+const recordCount = (partition) => (partition.end === null ? null : Number(partition.end) - Number(partition.start));
+
+function retention(configs) {
+  if (!policies(configs["cleanup.policy"].value).includes("delete")) return "Unlimited";
+  const limits = [configs["retention.ms"], configs["retention.bytes"]].filter(({ value }) => Number(value) >= 0);
+  return limits.map(formatConfig).join(" or ") || "Unlimited";
+}
+
+function keyFigures({ topic, configs }) {
+  const sum = (value) => {
+    const known = (topic?.partitions ?? []).map(value).filter((number) => number !== null);
+    return known.length ? known.reduce((total, number) => total + number) : null;
   };
+  const figure = (label, value, title) => h("div", { title }, h("dt", null, label), h("dd", null, h("strong", null, value ?? UNKNOWN)));
+  return h("dl.figures.card", null,
+    figure("Records", count(sum(recordCount)), "Counted as offsets, which includes transaction markers and records removed by compaction"),
+    figure("Size", size(sum((item) => item.bytes)), `One replica on disk; all replicas take ${size(topic?.all_replicas_bytes)}`),
+    figure("Partitions", count(topic?.partitions.length)),
+    figure("Replication factor", topic && count(topic.partitions.reduce((least, item) => Math.min(least, item.replicas.length), Infinity))),
+    figure("Retention", configs && retention(byName(configs))));
 }
 
-function summary(topic) {
-  const known = topic.partitions.filter((item) => item.end !== null);
-  const offsets = known.reduce((sum, item) => sum + Number(item.end) - Number(item.start), 0);
-  return `${plural(topic.partitions.length, "partition")} · ${plural(offsets, "offset")}${known.length < topic.partitions.length ? " (excluding offline partitions)" : ""}`;
-}
-
-function partitions(page, name, state) {
-  const list = table(page, {
-    label: "Partitions",
-    id: (item) => String(item.partition),
-    columns: [
-      { name: "Partition", sortBy: (item) => item.partition, render: (item) => String(item.partition), width: "7rem" },
-      { name: "Leader", sortBy: (item) => item.leader, render: (item) => (item.leader === null ? h("span.tag.bad", null, "none") : `broker ${item.leader}`), width: "9rem" },
-      { name: "Replicas", render: (item) => item.replicas.map((node) => h("span", { class: item.in_sync.includes(node) ? "tag" : "tag warn", title: item.in_sync.includes(node) ? "in sync" : "out of sync" }, String(node))) },
-      { name: "Start offset", kind: "number wide", sortBy: (item) => Number(item.start), render: (item) => count(item.start) },
-      { name: "End offset", kind: "number", sortBy: (item) => Number(item.end), render: (item) => count(item.end) },
-    ],
+function openPartitionsDialog(page, { name, partitions }) {
+  const send = (values, validateOnly) => post(path("api", "topics", name, "partitions"), { count: Number(values.count), validate_only: validateOnly });
+  const gcd = (a, b) => (b ? gcd(b, a % b) : a);
+  // A key stays if its hash has the same remainder for both counts, which holds for gcd / new count of all hashes.
+  const movedPercent = (total) => Math.round(100 * (1 - gcd(total, partitions.length) / total));
+  openDialog(page, {
+    title: `Add partitions to ${name}`,
+    action: "Add partitions",
+    fields: () => field("New partition count",
+      h("input", { name: "count", type: "number", min: partitions.length + 1, required: true, autofocus: true, value: partitions.length + 1 }),
+      `The topic has ${plural(partitions.length, "partition")}.`),
+    review: async (values) => {
+      await send(values, true);
+      return [
+        `The partition count rises from ${partitions.length} to ${values.count}. You cannot lower it again.`,
+        callout("warn", h("strong", null, `About ${movedPercent(Number(values.count))}% of keys will move to another partition.`),
+          " Existing records stay where they are, so consumers can read the records of a key out of order, and joins by key can miss matches."),
+      ];
+    },
+    submit: async (values) => {
+      await send(values, false);
+      return `${name} now has ${values.count} partitions.`;
+    },
   });
-  return () => (state.topic ? list.view(state.topic.partitions) : h("p.muted", null, "Loading …"));
 }
 
-function consumersTab(page, name) {
-  let results = null;
-  page.every(5000, async () => {
-    results = consumersByTopic((await get("/api/groups", {}, page.signal)).groups).get(name) ?? [];
-  });
-  const list = table(page, {
-    label: "Consumer groups",
-    id: (group) => group.id,
-    sortColumn: 1,
-    descending: true,
-    empty: "No consumer group has committed offsets for this topic.",
-    columns: [
-      { name: "Group", sortBy: (group) => group.id, render: (group) => h("a.row", { href: path("groups", group.id) }, group.id) },
-      { name: "Lag", kind: "number", sortBy: (group) => group.records, render: formatLag },
-      { name: "Time lag", kind: "number", sortBy: (group) => group.seconds, render: (group) => duration(group.seconds) },
-    ],
-  });
-  return () => (results ? list.view(results) : h("p.muted", null, "Loading …"));
-}
-
-/** Returns a human-readable suffix for a duration or size config, such as ", 7 d". */
-function humanReadable({ name, value }) {
-  const number = Number(value);
-  if (!(number > 0) || number > Number.MAX_SAFE_INTEGER) return "";
-  if (name.endsWith(".ms") && number >= 1000) return `, ${duration(number / 1000)}`;
-  return name.endsWith(".bytes") && number >= 1000 ? `, ${size(number)}` : "";
-}
-
-function settings(page, name) {
-  const state = { configs: null, all: true, editing: null };
-  page.every(15000, async () => {
-    state.configs = (await get(path("api", "topics", name, "configs"), {}, page.signal)).configs;
-  });
-  const edit = (config) => {
-    state.editing = config;
-    page.update();
+function openDeletionDialog(page, { name, partitions, is_internal: isInternal }) {
+  const effect = ({ records: total, bytes, groups }) => {
+    const active = groups.filter(isActive).length;
+    return [
+      details([["Records", count(total)], ["Size", size(bytes)], ["Partitions", count(partitions.length)]]),
+      active > 0 && callout("warn", `${plural(active, "active consumer group has", "active consumer groups have")} offsets in this topic.`),
+      groupTable(groups, "lag"),
+    ];
   };
-  const set = async (value) => {
-    try {
-      state.configs = (await post(path("api", "topics", name, "configs"), { [state.editing.name]: value })).configs;
-      edit(null);
-    } catch (error) {
-      edit({ ...state.editing, errorMessage: error.message });
-    }
-  };
-  const dialog = ({ name: config, value, default_value: defaultValue, errorMessage }) => h("dialog", { "aria-labelledby": "config", onclose: () => edit(null) },
-    h("form", { onsubmit: (event) => { event.preventDefault(); set(new FormData(event.target).get("value")); } },
-      h("h2", { id: "config" }, config),
-      h("label", null, "Value", h("input", { name: "value", value: value ?? "", autofocus: true })),
-      h("p.muted", null, defaultValue === null ? "No default value." : `Default: ${defaultValue}`),
-      h("p.bad", { role: "alert" }, errorMessage),
-      h("div.buttons", null, h("button.primary", null, "Save"), h("button", { type: "button", onclick: () => set(null) }, "Reset to default"), h("button", { type: "button", onclick: () => edit(null) }, "Cancel"))));
-  const list = table(page, {
-    label: "Configuration",
-    id: (config) => config.name,
-    empty: "All configs have their default values.",
-    columns: [
-      // Non-default configs sort first.
-      { name: "Name", sortBy: (config) => `${config.is_default ? 1 : 0} ${config.name}`, render: (config) => (page.session?.read_only ? config.name : h("button.row", { type: "button", onclick: () => edit(config) }, config.name)) },
-      { name: "Value", render: (config) => (config.is_secret ? h("em", null, "sensitive") : [!config.is_default && h("span.tag.warn", null, "overridden"), config.value || h("em", null, "empty"), h("span.muted", null, humanReadable(config))]) },
-      { name: "Source", kind: "wide", render: (config) => (config.source === "default" ? h("span.muted", null, "default") : config.source) },
-      { name: "Default", kind: "wide", render: (config) => h("span.muted", null, config.is_default ? "" : config.default_value) },
-    ],
-  });
-  const toggle = (event) => {
-    state.all = !event.target.checked;
-    page.update();
-  };
-  const confirmDeletion = () => openDialog(page, {
+  openDialog(page, {
     title: `Delete topic ${name}?`,
     action: "Delete",
     danger: true,
     confirmName: name,
+    review: async () => [
+      callout("bad", "This deletes the topic with all of its records and committed offsets.", isInternal && " It is an internal topic, which a service depends on."),
+      await withEstimate(name, { all: true }, effect),
+    ],
     submit: async () => {
       await remove(path("api", "topics", name));
       page.go("/topics");
       return `Deleted topic ${name}.`;
     },
   });
-  return () => (state.configs ? [
-    h("div.tools", null, h("label.check", null, h("input", { type: "checkbox", checked: !state.all, onchange: toggle }), "Show only non-default configs"),
-      !page.session?.read_only && h("button.muted", { type: "button", onclick: confirmDeletion }, "Delete topic")),
-    list.view(state.configs.filter((config) => state.all || !config.is_default)),
-    state.editing && dialog(state.editing),
-  ] : h("p.muted", null, "Loading …"));
+}
+
+function partitionsTab(page, name, state) {
+  const move = (item) => get("/api/cluster").then(({ brokers }) => openMoveDialog(page, name, item, brokers),
+    (error) => openDialog(page, { title: `Move ${name}-${item.partition}`, action: "Close", fields: () => callout("bad", error.message), submit: async () => null }));
+  const replica = (item, id) => (item.in_sync.includes(id) ? badge(String(id), null, "In sync") : badge(`${id} out of sync`, "warn"));
+  const leader = (item) => (item.leader === null ? badge("none", "bad")
+    : [h("span", null, `Broker ${item.leader}`), item.leader !== item.replicas[0] && badge("not preferred")]);
+  const moveButton = (item) => !page.session.read_only
+    && button("Move", { icon: "ArrowLeftRight", small: true, "aria-label": `Move partition ${item.partition}`, onclick: () => move(item) });
+  const list = table(page, {
+    label: "Partitions",
+    id: (item) => String(item.partition),
+    columns: [
+      { name: "Partition", sortBy: (item) => item.partition, render: (item) => String(item.partition), width: "6.5rem" },
+      { name: "Leader", kind: "wide", sortBy: (item) => item.leader, render: leader, width: "14rem" },
+      { name: "Replicas", render: (item) => item.replicas.map((id) => replica(item, id)) },
+      { name: "Start offset", kind: "number wide", sortBy: (item) => Number(item.start), render: (item) => count(item.start) },
+      { name: "End offset", kind: "number wide", sortBy: (item) => Number(item.end), render: (item) => count(item.end) },
+      { name: "Records", kind: "number", sortBy: recordCount, render: (item) => count(recordCount(item)) },
+      { name: "Size", kind: "number wide", sortBy: (item) => item.bytes, render: (item) => size(item.bytes) },
+      { name: "Actions", kind: "row-actions", render: moveButton, width: "7.5rem" },
+    ],
+  });
+  return () => (state.topic ? list.view(state.topic.partitions) : loading(page));
+}
+
+function consumersTab(page, name) {
+  let groups = null;
+  page.every(5000, async () => {
+    groups = (await get(path("api", "topics", name, "consumers"), {}, page.signal)).groups;
+  });
+  const list = table(page, {
+    label: "Consumer groups",
+    id: (group) => group.id,
+    sortColumn: 3,
+    descending: true,
+    empty: () => emptyState({ icon: "Users", title: "No consumer groups", text: "A group appears here after it has committed an offset for this topic." }),
+    columns: [
+      { name: "Group", sortBy: (group) => group.id, render: (group) => h("a.row", { href: path("groups", group.id) }, group.id), width: "40%" },
+      { name: "State", kind: "wide", sortBy: (group) => group.state, render: (group) => stateBadge(group.state) },
+      { name: "Type", kind: "wide", sortBy: (group) => group.type, render: (group) => group.type },
+      { name: "Lag", kind: "number", sortBy: (group) => group.lag.records, render: (group) => formatLag(group.lag) },
+      { name: "Time lag", kind: "number", sortBy: (group) => group.lag.seconds, render: (group) => duration(group.lag.seconds) },
+    ],
+  });
+  return () => (groups ? list.view(groups) : loading(page));
 }

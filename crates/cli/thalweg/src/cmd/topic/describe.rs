@@ -1,6 +1,6 @@
 //! `thalweg topic describe`.
 
-use super::{remote, resolve_topics};
+use super::resolve_topics;
 use clap::Args;
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_bytes, format_thousands};
@@ -133,14 +133,14 @@ impl<'t> TopicStatistics<'t> {
     /// Adds a topic's sizes in tiered storage, and returns whether they are known. Reading them needs access to an
     /// internal topic, which most users do not have.
     async fn collect_remote(&mut self, admin: &Admin, topic: &'t TopicMetadata) -> bool {
-        match remote::remote_partition_sizes(admin.client(), topic).await {
+        match console::remote_partition_sizes(admin.client(), topic).await {
             Ok(sizes) => {
                 let size = |at: i32| ((topic.name.as_str(), at), sizes.get(&at).copied().unwrap_or(0));
                 self.remote.extend(topic.partitions.iter().map(|partition| size(partition.partition)));
                 true
             }
             Err(failure) => {
-                let (name, reason) = (&topic.name, failure.into_message());
+                let (name, reason) = (&topic.name, Failure::from(failure).into_message());
                 output::print_warning(format_args!("the size of {name} in tiered storage is unknown: {reason}"));
                 false
             }

@@ -130,7 +130,7 @@ pub(super) async fn run(admin: &Admin, name: &str, id: Option<Uuid>, format: Out
     admin.alter_configs(&resource, &BTreeMap::from([(RestoreSource::CONFIG_NAME.to_owned(), None)])).await?;
     let back = admin.describe_topic(name).await?;
     let (partitions, bytes) =
-        (back.partitions.len(), remote::remote_partition_sizes(admin.client(), &back).await?.values().sum());
+        (back.partitions.len(), console::remote_partition_sizes(admin.client(), &back).await?.values().sum());
     match format {
         OutputFormat::Json => output::print_json_line(
             &json!({"topic": name, "id": back.id.to_string(), "partitions": partitions, "bytes": bytes}),

@@ -1,0 +1,212 @@
+//! Estimates the records that a change to a topic deletes, and finds the groups that have not read them.
+//!
+//! Records are counted as offsets, and bytes follow from each partition's mean record size. Brokers delete whole
+//! segments, so some of the counted records stay until the rest of their segment has expired.
+
+use crate::query::Query;
+use crate::response::{HandlerResult, HttpError, ok_json_response};
+use crate::topic_details::{EARLIEST_LOCAL_TIMESTAMP, offsets_at, replica_sizes};
+use crate::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, REQUEST_TIMEOUT, UserContext, configs, produce, remote_segments};
+use client::{ConfigResource, Consumer, ConsumerOptions, Error, Isolation, Start, TopicMetadata};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::ops::ControlFlow;
+
+/// The limits of the sample from which the effect of compaction is estimated.
+const SAMPLED_PARTITIONS: usize = 4;
+const SAMPLED_OFFSETS_PER_PARTITION: i64 = 10_000;
+
+/// One partition that has a leader.
+#[derive(Clone, Copy, Debug)]
+struct PartitionLog {
+    start: i64,
+    /// The first offset on the leader's disk. Earlier records are only in tiered storage.
+    local_start: i64,
+    end: i64,
+    /// The mean record size in bytes, if it is known.
+    record_bytes: Option<f64>,
+    /// The first offset that the change retains.
+    new_start: i64,
+}
+
+impl PartitionLog {
+    fn delete_before(&mut self, offset: i64) {
+        self.new_start = self.new_start.max(offset.min(self.end));
+    }
+
+    fn limit_size(&mut self, max_bytes: u64) {
+        if let Some(record_bytes) = self.record_bytes.filter(|bytes| *bytes > 0.0) {
+            self.delete_before(self.end.saturating_sub((max_bytes as f64 / record_bytes).round() as i64));
+        }
+    }
+
+    /// Returns the number of deleted records that a group at offset `committed` has not read.
+    fn unread(&self, committed: i64) -> i64 {
+        (self.new_start - committed.max(self.start)).max(0)
+    }
+}
+
+/// Estimates the effect of the query's `retention_ms` and `retention_bytes`, of deleting the `remote` records, or of
+/// deleting `all` records. With `compact`, also samples the keys of the topic.
+pub(crate) async fn estimate(ctx: &UserContext, name: &str, query: &Query) -> HandlerResult {
+    let topic = ctx.admin.describe_topic(name).await?;
+    let mut logs = partition_logs(ctx, &topic, query.is_set("remote")).await?;
+    if let Some(retention_ms) = query.get_parsed::<u64>("retention_ms")? {
+        let cutoff_ms = produce::now_ms().saturating_sub_unsigned(retention_ms).max(0);
+        for (partition, offset) in offsets_at(ctx, &topic, cutoff_ms).await? {
+            // The offset is -1 if every record is older than the cutoff.
+            logs.entry(partition).and_modify(|log| log.delete_before(if offset < 0 { log.end } else { offset }));
+        }
+    }
+    let retention_bytes = query.get_parsed::<u64>("retention_bytes")?;
+    for log in logs.values_mut() {
+        if let Some(max_bytes) = retention_bytes {
+            log.limit_size(max_bytes);
+        }
+        if query.is_set("remote") {
+            log.delete_before(log.local_start);
+        }
+        if query.is_set("all") {
+            log.delete_before(log.end);
+        }
+    }
+    let filled = || logs.values().filter(|log| log.end > log.start);
+    let bytes: Option<f64> = filled().map(|log| Some(log.record_bytes? * (log.new_start - log.start) as f64)).sum();
+    let compaction = match query.is_set("compact") {
+        true => {
+            Some(sample_keys(ctx, name, &logs).await.unwrap_or_else(|error| json!({"error_message": error.message()})))
+        }
+        false => None,
+    };
+    Ok(ok_json_response(&json!({
+        "total_records": filled().map(|log| log.end - log.start).sum::<i64>(),
+        "total_bytes": filled().map(|log| Some(log.record_bytes? * (log.end - log.start) as f64)).sum::<Option<f64>>(),
+        "records": filled().map(|log| log.new_start - log.start).sum::<i64>(),
+        "bytes": bytes,
+        "offline_partitions": topic.partitions.len() - logs.len(),
+        "compaction": compaction,
+        "groups": affected_groups(ctx, name, &logs).await?,
+    })))
+}
+
+async fn partition_logs(
+    ctx: &UserContext,
+    topic: &TopicMetadata,
+    is_tiered: bool,
+) -> Result<BTreeMap<i32, PartitionLog>, Error> {
+    let is_tiered = is_tiered || has_tiered_storage(ctx, &topic.name).await?;
+    let starts = offsets_at(ctx, topic, EARLIEST_TIMESTAMP).await?;
+    let local_starts = if is_tiered { offsets_at(ctx, topic, EARLIEST_LOCAL_TIMESTAMP).await? } else { starts.clone() };
+    let ends = offsets_at(ctx, topic, LATEST_TIMESTAMP).await?;
+    let sizes = replica_sizes(ctx, topic).await?;
+    // Remote sizes matter only for a partition without local records. If they cannot be read, its size is unknown.
+    let remote_sizes = match is_tiered && local_starts.iter().any(|(at, start)| ends.get(at) == Some(start)) {
+        true => remote_segments::remote_partition_sizes(&ctx.client, topic).await.unwrap_or_default(),
+        false => BTreeMap::new(),
+    };
+    let logs = topic.partitions.iter().filter_map(|one| {
+        let at = &one.partition;
+        let (start, local_start, end) = (*starts.get(at)?, *local_starts.get(at)?, *ends.get(at)?);
+        let record_bytes = match end > local_start {
+            true => sizes.get(&(*at, one.leader)).map(|bytes| *bytes as f64 / (end - local_start) as f64),
+            false => remote_sizes.get(at).map(|bytes| *bytes as f64 / (end - start).max(1) as f64),
+        };
+        Some((*at, PartitionLog { start, local_start, end, record_bytes, new_start: start }))
+    });
+    Ok(logs.collect())
+}
+
+/// Returns whether a topic is tiered. Assumes that it is not if the user may not see its configs.
+async fn has_tiered_storage(ctx: &UserContext, topic: &str) -> Result<bool, Error> {
+    match ctx.admin.describe_configs(&ConfigResource::Topic(topic.to_owned())).await {
+        Err(error) if error.code() == Some(client::ErrorCode::TopicAuthorizationFailed) => Ok(false),
+        entries => Ok(configs::is_enabled(&entries?, "remote.storage.enable")),
+    }
+}
+
+/// Lists the groups with offsets in the topic. `unread` counts the deleted records that a group has not read, and `lag`
+/// all of its unread records. Reads current offsets, because the lag in a list of groups can be a minute old.
+async fn affected_groups(
+    ctx: &UserContext,
+    topic: &str,
+    logs: &BTreeMap<i32, PartitionLog>,
+) -> Result<Vec<Value>, Error> {
+    let mut affected = Vec::new();
+    for group in ctx.admin.list_groups(&[], &[]).await? {
+        let offsets: Result<Vec<_>, Error> = match group.group_type == "share" {
+            true => ctx
+                .admin
+                .share_offsets(&group.id)
+                .await
+                .map(|all| all.into_iter().filter_map(|(tp, one)| Some((tp, one.start?))).collect()),
+            false => ctx
+                .admin
+                .group_offsets(&group.id, Isolation::ReadUncommitted)
+                .await
+                .map(|all| all.into_iter().map(|(tp, one)| (tp, one.offset)).collect()),
+        };
+        let offsets = match offsets {
+            // Describe on the cluster lists groups whose offsets the user may not see.
+            Err(error) if error.code() == Some(client::ErrorCode::GroupAuthorizationFailed) => continue,
+            offsets => offsets?,
+        };
+        let in_topic = offsets.iter().filter(|((name, _), _)| name == topic);
+        let positions: Vec<_> = in_topic.filter_map(|((_, at), offset)| Some((logs.get(at)?, *offset))).collect();
+        if !positions.is_empty() {
+            let unread: i64 = positions.iter().map(|(log, offset)| log.unread(*offset)).sum();
+            let lag: i64 = positions.iter().map(|(log, offset)| (log.end - log.start.max(*offset)).max(0)).sum();
+            affected.push(json!({"id": group.id, "state": group.state, "unread": unread, "lag": lag}));
+        }
+    }
+    Ok(affected)
+}
+
+/// Reads the oldest records of a few partitions, and counts those that compaction would delete: records without
+/// a key, and records whose key occurs again.
+async fn sample_keys(ctx: &UserContext, topic: &str, logs: &BTreeMap<i32, PartitionLog>) -> Result<Value, HttpError> {
+    let (mut sampled, mut distinct, mut keyless) = (0_usize, 0_usize, 0_usize);
+    let hasher = BuildHasherDefault::<DefaultHasher>::default();
+    let read = async {
+        for (partition, log) in logs.iter().filter(|(_, log)| log.end > log.start).take(SAMPLED_PARTITIONS) {
+            let options = ConsumerOptions { isolation: Isolation::ReadUncommitted, ..ConsumerOptions::default() };
+            let mut consumer = Consumer::new(ctx.client.clone(), options);
+            let mut position = consumer.assign(topic, *partition, Start::Earliest).await?;
+            let end = log.end.min(position.saturating_add(SAMPLED_OFFSETS_PER_PARTITION));
+            let mut keys = BTreeSet::new();
+            while position < end {
+                for records in consumer.poll().await? {
+                    records.for_each(&mut |record| {
+                        if record.offset.0 < end {
+                            sampled += 1;
+                            keyless += usize::from(record.key.is_none());
+                            distinct += usize::from(record.key.is_some_and(|key| keys.insert(hasher.hash_one(key))));
+                        }
+                        ControlFlow::Continue(())
+                    })?;
+                    position = position.max(records.next_offset());
+                }
+            }
+        }
+        Ok::<(), Error>(())
+    };
+    // After a timeout, the records that have been read so far are the sample.
+    tokio::time::timeout(REQUEST_TIMEOUT, read).await.unwrap_or(Ok(()))?;
+    Ok(json!({"sampled": sampled, "deleted": sampled - distinct, "without_key": keyless}))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::PartitionLog;
+
+    #[test]
+    fn strictest_limit_determines_the_deleted_and_unread_records() {
+        let mut log =
+            PartitionLog { start: 100, local_start: 100, end: 1100, record_bytes: Some(10.0), new_start: 100 };
+        log.limit_size(u64::MAX);
+        assert_eq!(log.new_start, 100);
+        log.limit_size(2000);
+        log.delete_before(500);
+        assert_eq!((log.new_start, log.unread(0), log.unread(850), log.unread(1000)), (900, 800, 50, 0));
+    }
+}
