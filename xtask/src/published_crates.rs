@@ -6,10 +6,11 @@ use std::path::Path;
 
 /// The crates that can be published: the client and streams libraries and their dependencies. `cargo package` fails if
 /// one of them depends on a workspace crate that is not listed here, such as a part of the broker.
-const PUBLISHED_CRATES: [&str; 13] = [
+const PUBLISHED_CRATES: [&str; 14] = [
     "thalweg-auth",
     "thalweg-authorizer",
     "thalweg-balancer",
+    "thalweg-blocking-calls",
     "thalweg-client",
     "thalweg-config",
     "thalweg-kerberos",

@@ -261,18 +261,18 @@ impl Authentication {
     }
 
     /// Returns a snapshot of the users who can authenticate with a SASL mechanism.
-    fn known_users<'b>(
-        &'b self,
-        context: &'b NodeContext,
+    fn known_users(
+        self: &Arc<Self>,
+        context: &NodeContext,
         listener: &str,
         mechanism: Mechanism,
-    ) -> Option<KnownUsers<'b>> {
+    ) -> Option<KnownUsers> {
         let auth_config = Arc::clone(self.listeners.load().get(listener)?);
         auth_config.mechanisms.contains_key(&mechanism).then(|| KnownUsers {
             auth_config,
             mechanism,
             image: context.image(),
-            authentication: self,
+            authentication: Arc::clone(self),
             now_ms: context.clock.wall_time().0,
         })
     }
@@ -464,11 +464,11 @@ fn missing_login_error(config: &NodeConfig, listener: &str, mechanism_config: &s
 }
 
 /// A snapshot of the users who can authenticate with one SASL mechanism.
-struct KnownUsers<'b> {
+struct KnownUsers {
     auth_config: Arc<ListenerAuthConfig>,
     mechanism: Mechanism,
     image: Arc<MetadataImage>,
-    authentication: &'b Authentication,
+    authentication: Arc<Authentication>,
     now_ms: i64,
 }
 
@@ -479,9 +479,14 @@ impl Authentication {
     }
 }
 
-impl KnownUsers<'_> {
+impl KnownUsers {
     fn mechanism_config(&self) -> &SaslMechanismConfig {
         &self.auth_config.mechanisms[&self.mechanism]
+    }
+
+    /// Returns whether checking a login derives keys from a password, which takes milliseconds of CPU time.
+    fn hashes_passwords(&self) -> bool {
+        self.mechanism == Mechanism::Plain && self.mechanism_config().accepts_scram_users
     }
 
     /// Returns whether `password` matches one of the user's SCRAM credentials. Missing credentials are replaced by
@@ -507,7 +512,7 @@ pub fn scram_credential(image: &MetadataImage, hash: ScramHash, user: &str) -> O
     })
 }
 
-impl CredentialStore for KnownUsers<'_> {
+impl CredentialStore for KnownUsers {
     fn is_password(&self, user: &str, password: &Secret) -> bool {
         let known = self.mechanism_config().passwords.get(user);
         // Compare the password even if the user does not exist, so that the response time does not reveal which users

@@ -8,6 +8,8 @@ use std::net::IpAddr;
 
 /// The config that allows unauthenticated listeners on non-loopback addresses.
 const INSECURE_LISTENERS_CONFIG: &str = "thalweg.insecure.listeners";
+/// The config that allows only the metrics port on a non-loopback address.
+const INSECURE_METRICS_CONFIG: &str = "thalweg.insecure.metrics";
 /// The config that requires client certificates.
 const CLIENT_AUTH: &str = "ssl.client.auth";
 
@@ -42,10 +44,11 @@ pub(crate) fn check_insecure_listeners(
     }
     let metrics = values.get_or_default("thalweg.metrics.listen").unwrap_or_default();
     let host = metrics.rsplit_once(':').map_or(metrics, |(host, _)| host);
-    if !metrics.is_empty() && !is_loopback(host.trim_start_matches('[').trim_end_matches(']')) {
+    let is_remote = !metrics.is_empty() && !is_loopback(host.trim_start_matches('[').trim_end_matches(']'));
+    if is_remote && !values.get_bool(INSECURE_METRICS_CONFIG) {
         errors.push(format!(
             "thalweg.metrics.listen exposes topic and group names to other machines ({metrics}): bind it to \
-             127.0.0.1, or set {INSECURE_LISTENERS_CONFIG}=true if only trusted machines can reach it"
+             127.0.0.1, or set {INSECURE_METRICS_CONFIG}=true if only trusted machines can reach it"
         ));
     }
 }
@@ -92,6 +95,15 @@ mod tests {
         assert_eq!(config_errors("listeners=SSL://:9092\nlistener.name.ssl.ssl.client.auth=required"), [""; 0]);
         let weaker = "listeners=SSL://:9092\nssl.client.auth=required\nlistener.name.ssl.ssl.client.auth=requested";
         assert_eq!(config_errors(weaker).len(), 1);
+    }
+
+    #[test]
+    fn metrics_opt_in_does_not_allow_other_listeners() {
+        let metrics = "thalweg.metrics.listen=:9404\nlisteners=";
+        assert!(config_errors(&format!("{metrics}SASL_SSL://:9092"))[0].contains("thalweg.insecure.metrics=true"));
+        let allowed = format!("thalweg.insecure.metrics=true\n{metrics}");
+        assert_eq!(config_errors(&format!("{allowed}SASL_SSL://:9092")), [""; 0]);
+        assert!(config_errors(&format!("{allowed}PLAINTEXT://:9092"))[0].contains("listener PLAINTEXT"));
     }
 
     #[test]

@@ -359,6 +359,10 @@ pub const NODE_CONFIG_DEFS: &[ConfigDef] = &[
     ConfigDef { name: "thalweg.balancer.interval.ms", config_type: ConfigType::Long, default: Some("30000"), valid_values_rule: "[100,...]", update: DynamicUpdateMode::ClusterWide, support: ConfigSupport::Implemented },
     ConfigDef { name: "thalweg.balancer.max.concurrent.moves", config_type: ConfigType::Int, default: Some("10"), valid_values_rule: "[1,...]", update: DynamicUpdateMode::ClusterWide, support: ConfigSupport::Implemented },
     ConfigDef { name: "thalweg.balancer.throttle.bytes.per.second", config_type: ConfigType::Long, default: Some("52428800"), valid_values_rule: "[1,...]", update: DynamicUpdateMode::ClusterWide, support: ConfigSupport::Implemented },
+    ConfigDef { name: "thalweg.certificate.only.users", config_type: ConfigType::String, default: Some(""), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
+    ConfigDef { name: "thalweg.console.connect.basic.auth.user.info", config_type: ConfigType::Password, default: None, valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
+    ConfigDef { name: "thalweg.console.connect.ca.file", config_type: ConfigType::String, default: Some(""), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
+    ConfigDef { name: "thalweg.console.connect.urls", config_type: ConfigType::List, default: Some(""), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "thalweg.console.hide", config_type: ConfigType::List, default: Some(""), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "thalweg.console.listen", config_type: ConfigType::String, default: Some(""), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "thalweg.console.oidc.ca.file", config_type: ConfigType::String, default: Some(""), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
@@ -376,6 +380,7 @@ pub const NODE_CONFIG_DEFS: &[ConfigDef] = &[
     ConfigDef { name: "thalweg.group.lag.history", config_type: ConfigType::Boolean, default: Some("true"), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     // Thalweg-specific: whether unauthenticated ports may be exposed to other machines.
     ConfigDef { name: "thalweg.insecure.listeners", config_type: ConfigType::Boolean, default: Some("false"), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
+    ConfigDef { name: "thalweg.insecure.metrics", config_type: ConfigType::Boolean, default: Some("false"), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     // Thalweg-specific: the rate and the interval of the background checksum verification.
     ConfigDef { name: "thalweg.log.scrub.bytes.per.second", config_type: ConfigType::Long, default: Some("8388608"), valid_values_rule: "[65536,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "thalweg.log.scrub.interval.ms", config_type: ConfigType::Long, default: Some("604800000"), valid_values_rule: "[0,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },

@@ -1,5 +1,6 @@
 //! A node's typed configuration, parsed from `server.properties` and validated as a whole.
 
+use crate::certificate_only_users::{CERTIFICATE_ONLY_USERS, find_invalid_entry};
 use crate::list::{has_empty_item, list_items};
 use crate::listener_configs::{self, ListenerConfigs, check_security_config, lookup_key};
 use crate::listeners::{Endpoint, Listener, SecurityProtocol, parse_listeners, security_protocol_for};
@@ -307,6 +308,7 @@ fn parse_node_config(values: &RawConfigValues<'_>, properties: &Properties) -> R
     }
     errors.extend(voter_role_conflict(roles, node_id, &quorum_voters));
     group_bounds::check_group_config_bounds(&|name| values.get_or_default(name)?.parse().ok(), &mut errors);
+    errors.extend(values.get_or_default(CERTIFICATE_ONLY_USERS).and_then(find_invalid_entry));
     errors.extend(TopicPolicy::resolve(&|name| values.set.get(name).cloned()).err().map(String::from));
     let (has_authorizer, reads_by_rack) =
         (has_authorizer(values, &mut errors), is_rack_aware_fetch(values, &mut errors));

@@ -5,6 +5,7 @@
 
 use crate::{Controller, ControllerResult, VersionedRecord};
 use auth::{ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential, ScramHash};
+use config::{CERTIFICATE_ONLY_USERS, is_certificate_only_user};
 use protocol::messages::alter_user_scram_credentials_request::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -42,7 +43,9 @@ impl Controller {
     ) -> ControllerResult<AlterUserScramCredentialsResponse<'static>> {
         let mut decided: BTreeMap<&str, Result<VersionedRecord, ApiError>> = BTreeMap::new();
         let deletions = request.deletions.iter().map(|deletion| (&*deletion.name, self.delete_credential(deletion)));
-        let upsertions = request.upsertions.iter().map(|upsertion| (&*upsertion.name, set_credential(upsertion)));
+        let upsertions = request.upsertions.iter().map(|upsertion| {
+            (&*upsertion.name, self.check_password_allowed(&upsertion.name).and_then(|()| set_credential(upsertion)))
+        });
         for (user, outcome) in deletions.chain(upsertions) {
             let outcome = match decided.contains_key(user) {
                 false => outcome,
@@ -71,6 +74,15 @@ impl Controller {
         }
         let response = AlterUserScramCredentialsResponse { results, ..AlterUserScramCredentialsResponse::default() };
         ControllerResult { records, response }
+    }
+
+    fn check_password_allowed(&self, user: &str) -> Result<(), ApiError> {
+        if is_certificate_only_user(self.settings.node_configs.get(CERTIFICATE_ONLY_USERS).map(String::as_str), user) {
+            let reason =
+                format!("{user} is reserved for a certificate in {CERTIFICATE_ONLY_USERS}: choose another name");
+            return Err(ApiError::new(ErrorCode::UnacceptableCredential, reason));
+        }
+        Ok(())
     }
 
     fn delete_credential(&self, deletion: &ScramCredentialDeletion<'_>) -> Result<VersionedRecord, ApiError> {

@@ -1,16 +1,16 @@
 //! The broker's side: validates clients' tickets with the keys in a keytab. It never contacts the KDC.
 
-use crate::blocking::BlockingCalls;
 use crate::error::KerberosError;
 use crate::gss::{self, Context, Credential};
 use auth::{AcceptedTicket, KerberosLogin};
+use blocking_calls::BlockingCalls;
 use types::ConfigError;
 
 /// The maximum size of a client's first token. Active Directory, whose tickets list groups, has the same limit.
 const MAX_TOKEN_BYTES: usize = 65_535;
 
 /// The acceptors' calls. Initiators have their own queue, so that an unreachable KDC does not delay clients' logins.
-static CALLS: BlockingCalls = BlockingCalls::new();
+static CALLS: BlockingCalls = BlockingCalls::new("kerberos");
 
 /// Accepts tickets for one service principal. The keytab is read for each ticket, so new keys need no restart.
 #[derive(Clone, Debug)]
@@ -51,7 +51,7 @@ impl Acceptor {
                 // The cause comes first, because the log truncates long messages about a client.
                 accepted.map_err(|error| KerberosError { message: format!("{error} (keytab {keytab})"), ..error })
             };
-            CALLS.run(accept).await
+            CALLS.run(accept).await?
         }
     }
 }

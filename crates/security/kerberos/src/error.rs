@@ -1,5 +1,6 @@
 //! The error type of this crate.
 
+use blocking_calls::CallError;
 use std::fmt;
 
 /// A failed Kerberos operation.
@@ -16,10 +17,6 @@ impl KerberosError {
         KerberosError { message: message.into(), is_retriable: false }
     }
 
-    pub(crate) fn retriable(message: impl Into<String>) -> KerberosError {
-        KerberosError { message: message.into(), is_retriable: true }
-    }
-
     /// Prefixes the message with the operation that failed.
     pub(crate) fn context(self, operation: impl fmt::Display) -> KerberosError {
         KerberosError { message: format!("{operation}: {}", self.message), ..self }
@@ -33,6 +30,14 @@ impl fmt::Display for KerberosError {
 }
 
 impl std::error::Error for KerberosError {}
+
+impl From<CallError> for KerberosError {
+    fn from(error: CallError) -> Self {
+        let hint = if matches!(error, CallError::TimedOut) { "; check the KDC, DNS and the disk" } else { "" };
+        let is_retriable = !matches!(error, CallError::Panicked);
+        KerberosError { message: format!("Kerberos: {error}{hint}"), is_retriable }
+    }
+}
 
 impl From<KerberosError> for types::ConfigError {
     fn from(error: KerberosError) -> Self {

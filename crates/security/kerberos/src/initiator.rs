@@ -4,10 +4,10 @@
 //! background thread is needed. If the KDC is unreachable then, the old tickets are used until they expire. A ticket
 //! cache is read for each connection, and another program must renew it.
 
-use crate::blocking::BlockingCalls;
 use crate::error::KerberosError;
 use crate::gss::{self, ClientHandshake, Context, Credential};
 use auth::{KerberosLogin, select_security_layer};
+use blocking_calls::BlockingCalls;
 use parking_lot::Mutex;
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
@@ -19,7 +19,7 @@ use types::ConfigError;
 const FAILED_LOGIN_BACKOFF: Duration = Duration::from_secs(1);
 const DEFAULT_KINIT_COMMAND: &str = "/usr/bin/kinit";
 
-static CALLS: BlockingCalls = BlockingCalls::new();
+static CALLS: BlockingCalls = BlockingCalls::new("kerberos");
 
 /// A client's Kerberos identity, shared by all of its connections.
 pub struct Initiator {
@@ -110,7 +110,7 @@ impl Initiator {
             })?;
             Ok((ClientExchange(ExchangeState::TicketSent(handshake)), token))
         };
-        CALLS.run(start).await
+        CALLS.run(start).await?
     }
 
     /// Reports that a broker rejected a ticket. Its key may have changed, so tickets from a keytab are renewed as soon
@@ -172,7 +172,7 @@ impl ClientExchange {
         let (next, response) = match self.0 {
             ExchangeState::TicketSent(handshake) => {
                 let reply = message.to_vec();
-                let context = CALLS.run(move || handshake.finish(&reply)).await;
+                let context = CALLS.run(move || handshake.finish(&reply)).await?;
                 let context = context.map_err(|error| error.context("the broker failed to prove its identity"))?;
                 (ExchangeState::AwaitingOffer(context), Vec::new())
             }

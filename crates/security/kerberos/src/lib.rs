@@ -8,7 +8,6 @@
 //! constructors are the exception: they read `krb5.conf` and the keytab.
 
 mod acceptor;
-mod blocking;
 mod error;
 mod gss;
 mod initiator;

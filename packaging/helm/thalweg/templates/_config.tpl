@@ -22,8 +22,7 @@
 {{- $superUsers := concat (list $values.tls.subject $values.auth.admin) $values.auth.superUsers -}}
 
 {{/* The nodes authenticate to each other with their certificate, so that the quorum can form before any SCRAM user
-     exists. Every Kafka listener authenticates: thalweg.insecure.listeners is only needed for the metrics port, which
-     the kubelet and Prometheus must reach. */}}
+     exists. Only the metrics port, which the kubelet and Prometheus must reach, requires no authentication. */}}
 {{- $fixed := dict
   "node.id" $id
   "process.roles" ($isController | ternary "broker,controller" "broker")
@@ -43,11 +42,12 @@
   "ssl.truststore.location" "/etc/thalweg/tls/ca.crt"
   "authorizer.class.name" "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
   "super.users" (printf "User:%s" (join ";User:" $superUsers))
+  "thalweg.certificate.only.users" (printf "User:%s" $values.tls.subject)
   "config.providers" "env,dir"
   "config.providers.env.class" "org.apache.kafka.common.config.provider.EnvVarConfigProvider"
   "config.providers.dir.class" "org.apache.kafka.common.config.provider.DirectoryConfigProvider"
   "thalweg.metrics.listen" ":9404"
-  "thalweg.insecure.listeners" true
+  "thalweg.insecure.metrics" true
 -}}
 {{- if $values.rack.enabled }}{{ $_ := set $fixed "broker.rack" "${dir:/run/thalweg:rack}" }}{{ end -}}
 {{- $serviceConfigs := dict

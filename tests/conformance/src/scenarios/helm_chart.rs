@@ -51,6 +51,7 @@ pub(super) fn renders_valid_configs(ctx: &ScenarioContext<'_>) -> Result<(), Tes
         let lines = manifests.lines().skip_while(|line| *line != heading).skip(1);
         let text: String = lines.map_while(|line| Some(format!("{}\n", line.strip_prefix("    ")?))).collect();
         let text = text.replace("/run/thalweg", &scratch).replace("/var/lib/thalweg", &format!("{scratch}/{node}"));
+        ensure(!text.contains("thalweg.insecure.listeners"), || "the chart allows open listeners".to_owned())?;
         let file = ctx.path(&format!("node-{node}.properties"));
         std::fs::write(&file, text).context(file.display())?;
         let mut format = Command::new(thalweg_binary(ctx)?);

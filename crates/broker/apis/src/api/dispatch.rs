@@ -54,6 +54,9 @@ pub(crate) fn handle_request(
     bytes: &[u8],
     now: MonotonicTime,
 ) -> Reply {
+    if let Some(login) = cx.session.sasl().and_then(|sasl| sasl.verified.take()) {
+        cx.session.apply_login(login);
+    }
     if cx.session.sasl().is_some_and(|login| login.expects_raw_token()) {
         return sasl::handle_raw_token(broker, cx, bytes);
     }

@@ -3,11 +3,14 @@
 //! Any failure closes the connection. On an authenticated connection, the same two requests re-authenticate it
 //! (KIP-368) as the same user.
 
+use super::KnownUsers;
 use crate::Broker;
-use crate::request::caller::{AuthenticationMethod, Caller, Principal};
+use crate::request::caller::{AuthenticationMethod, Caller};
 use crate::request::reply_to::ReplyTo;
+use crate::request::sasl_state::VerifiedLogin;
 use crate::request::session::Session;
 use auth::{AuthenticatedClient, AuthenticationFailure, Mechanism, SaslServer, SaslStepResult};
+use blocking_calls::BlockingCalls;
 use network::{ConnectionContext, OutgoingResponse, Reply};
 use protocol::ApiKey;
 use protocol::messages::sasl_authenticate_request::SaslAuthenticateRequest;
@@ -18,7 +21,12 @@ use std::borrow::Cow;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use types::ErrorCode;
+use types::{ErrorCode, MonotonicTime};
+
+/// The maximum size of a PLAIN message that waits for a worker thread. It bounds the memory of the queue.
+const QUEUED_MESSAGE_BYTES_MAX: usize = 16 << 10;
+
+static PASSWORD_CHECKS: BlockingCalls = BlockingCalls::new("password-check");
 
 /// The response to a SASL token and the session lifetime in ms, which is 0 if unlimited.
 type TokenResult = Result<(Vec<u8>, i64), AuthenticationFailure>;
@@ -89,9 +97,60 @@ fn handle_token(
     message: &[u8],
     framing: Framing,
 ) -> Reply {
-    handle_kerberos_ticket(broker, caller, cx, message, framing).unwrap_or_else(|| {
-        token_reply(broker.authentication.failure_delay, caller, framing, process_token(broker, cx, message))
-    })
+    if let Some(reply) = handle_kerberos_ticket(broker, caller, cx, message, framing) {
+        return reply;
+    }
+    let result = match LoginStep::take_from(broker, cx) {
+        Ok(step) if step.accounts.hashes_passwords() => {
+            return check_password_on_worker(caller, cx, step, message, framing);
+        }
+        Ok(step) => step.run(message).map(|outcome| match outcome {
+            StepOutcome::Continue(challenge, exchange) => {
+                if let Some(sasl) = cx.session.sasl() {
+                    sasl.exchange.replace(Some(exchange));
+                }
+                (challenge, 0)
+            }
+            StepOutcome::Done(response, login) => {
+                cx.session.apply_login(login);
+                response
+            }
+        }),
+        Err(failure) => Err(failure),
+    };
+    token_reply(broker.authentication.failure_delay, caller, framing, result)
+}
+
+/// Checks a PLAIN password against SCRAM credentials on another thread. On the event loop, an unauthenticated client
+/// could delay all other connections with key derivations. The connection reads no requests until the check ends.
+fn check_password_on_worker(
+    caller: &Caller,
+    cx: &mut ConnectionContext<Session>,
+    step: LoginStep,
+    message: &[u8],
+    framing: Framing,
+) -> Reply {
+    let (caller, delay) = (caller.clone(), step.accounts.authentication.failure_delay);
+    let invalid = |detail: String| Err(AuthenticationFailure::invalid_credentials(Mechanism::Plain, Some(detail)));
+    if message.len() > QUEUED_MESSAGE_BYTES_MAX {
+        let detail = format!("the user name and password are longer than {QUEUED_MESSAGE_BYTES_MAX} bytes");
+        return token_reply(delay, &caller, framing, invalid(detail));
+    }
+    let verified = cx.session.sasl().map(|sasl| Rc::clone(&sasl.verified)).unwrap_or_default();
+    let message = message.to_vec();
+    Reply::Blocking(Box::pin(async move {
+        let result = match PASSWORD_CHECKS.run(move || step.run(&message)).await {
+            Ok(Ok(StepOutcome::Done(response, login))) => {
+                verified.replace(Some(login));
+                Ok(response)
+            }
+            Ok(Ok(StepOutcome::Continue(..))) => invalid("PLAIN has only one message".to_owned()),
+            Ok(Err(failure)) => Err(failure),
+            // Clients give up after an error response, but reconnect after a disconnect.
+            Err(error) => return close_after_delay(delay, &caller, None, format!("cannot check a password: {error}")),
+        };
+        token_reply(delay, &caller, framing, result)
+    }))
 }
 
 /// Validates the first token of a GSSAPI exchange on another thread, because that reads the keytab and writes to the
@@ -158,54 +217,61 @@ fn token_reply(failure_delay: Duration, caller: &Caller, framing: Framing, resul
     }
 }
 
-/// Processes one SASL token that needs no I/O.
-fn process_token(broker: &Broker, cx: &mut ConnectionContext<Session>, message: &[u8]) -> TokenResult {
-    let listener = Arc::clone(&cx.peer.listener);
-    let failed = |reason: &str| AuthenticationFailure { message: reason.to_owned(), detail: None };
-    let exchange = cx.session.sasl().and_then(|login| login.exchange.take());
-    let mut exchange = exchange.ok_or_else(|| failed("no SASL mechanism was selected"))?;
-    let mechanism = exchange.mechanism();
-    let accounts = broker.authentication.known_users(&broker.context, &listener, mechanism);
-    let accounts = accounts.ok_or_else(|| failed("the SASL mechanism is not enabled on this listener"))?;
-    let authenticated = match exchange.step(message, &accounts)? {
-        SaslStepResult::Continue(challenge) => {
-            if let Some(login) = cx.session.sasl() {
-                login.exchange.replace(Some(exchange));
-            }
-            return Ok((challenge, 0));
-        }
-        SaslStepResult::Done(challenge, authenticated) => (challenge, authenticated),
-    };
-    let (challenge, AuthenticatedClient { user, credential_expiry_ms, via_delegation_token }) = authenticated;
-    let of_token =
-        credential_expiry_ms.map(|credential_expiry_ms| credential_expiry_ms.saturating_sub(accounts.now_ms).max(0));
-    let lifetime_ms = of_token.into_iter().chain(accounts.mechanism_config().session_ms).min();
-    let auth_method =
-        if via_delegation_token { AuthenticationMethod::Token } else { AuthenticationMethod::UserCredentials };
-    complete_authentication(broker, cx, user, auth_method, lifetime_ms)?;
-    Ok((challenge, lifetime_ms.unwrap_or(0)))
+/// Everything that processing one SASL token needs, detached from the connection so that another thread can do it.
+struct LoginStep {
+    exchange: SaslServer,
+    accounts: KnownUsers,
+    /// The connection's user, if it re-authenticates.
+    previous_user: Option<String>,
+    now: MonotonicTime,
 }
 
-fn complete_authentication(
-    broker: &Broker,
-    cx: &mut ConnectionContext<Session>,
-    user: String,
-    auth_method: AuthenticationMethod,
-    lifetime_ms: Option<i64>,
-) -> Result<(), AuthenticationFailure> {
-    if let Some(login) = cx.session.sasl() {
+enum StepOutcome {
+    /// The challenge for the client, and the exchange that awaits its next token.
+    Continue(Vec<u8>, SaslServer),
+    /// The last message for the client with the session lifetime in ms, and the login.
+    Done((Vec<u8>, i64), VerifiedLogin),
+}
+
+fn login_failure(message: impl Into<String>) -> AuthenticationFailure {
+    AuthenticationFailure { message: message.into(), detail: None }
+}
+
+impl LoginStep {
+    /// Takes the exchange in progress from the connection.
+    fn take_from(broker: &Broker, cx: &mut ConnectionContext<Session>) -> Result<LoginStep, AuthenticationFailure> {
+        let taken = cx.session.sasl().and_then(|sasl| Some((sasl.exchange.take()?, sasl.user.clone())));
+        let (exchange, previous_user) = taken.ok_or_else(|| login_failure("no SASL mechanism was selected"))?;
+        let accounts = broker.authentication.known_users(&broker.context, &cx.peer.listener, exchange.mechanism());
+        let accounts = accounts.ok_or_else(|| login_failure("the SASL mechanism is not enabled on this listener"))?;
+        Ok(LoginStep { exchange, accounts, previous_user, now: broker.context.clock.monotonic() })
+    }
+
+    fn run(self, message: &[u8]) -> Result<StepOutcome, AuthenticationFailure> {
+        let LoginStep { mut exchange, accounts, previous_user, now } = self;
+        let (last_message, client) = match exchange.step(message, &accounts)? {
+            SaslStepResult::Continue(challenge) => return Ok(StepOutcome::Continue(challenge, exchange)),
+            SaslStepResult::Done(last_message, client) => (last_message, client),
+        };
+        let AuthenticatedClient { user, credential_expiry_ms, via_delegation_token } = client;
+        if config::is_certificate_only_user(accounts.authentication.config.value(config::CERTIFICATE_ONLY_USERS), &user)
+        {
+            let reason = format!("{user} can log in only with a certificate ({})", config::CERTIFICATE_ONLY_USERS);
+            return Err(login_failure(format!("Authentication failed: {reason}")));
+        }
         // Re-authentication must not change the user, because requests still pending on the connection were sent by the
         // previous user (attack S32 in `docs/internals/attacks.md`).
-        if login.user.as_ref().is_some_and(|before| *before != user) {
-            let before = login.user.as_deref().unwrap_or_default();
+        if let Some(before) = previous_user.filter(|before| *before != user) {
             let message = format!("Cannot change principals during re-authentication from User.{before}: User.{user}");
-            return Err(AuthenticationFailure { message, detail: None });
+            return Err(login_failure(message));
         }
-        login.user = Some(user.clone());
-        login.reauth_deadline = lifetime_ms.map(|millis| broker.context.clock.monotonic().plus_millis(millis));
+        let of_token = credential_expiry_ms.map(|expiry_ms| expiry_ms.saturating_sub(accounts.now_ms).max(0));
+        let lifetime_ms = of_token.into_iter().chain(accounts.mechanism_config().session_ms).min();
+        let method =
+            if via_delegation_token { AuthenticationMethod::Token } else { AuthenticationMethod::UserCredentials };
+        let login = VerifiedLogin { user, method, reauth_deadline: lifetime_ms.map(|millis| now.plus_millis(millis)) };
+        Ok(StepOutcome::Done((last_message, lifetime_ms.unwrap_or(0)), login))
     }
-    cx.session.set_principal(Principal::user(user), auth_method);
-    Ok(())
 }
 
 /// Waits for a delay that slows down password guessing (KIP-306), then sends `error_response` and closes the

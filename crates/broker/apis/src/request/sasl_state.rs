@@ -1,5 +1,6 @@
 //! The SASL state of a connection.
 
+use crate::request::caller::AuthenticationMethod;
 use auth::SaslServer;
 use network::ProtocolError;
 use protocol::ApiKey;
@@ -7,11 +8,21 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use types::MonotonicTime;
 
+/// The result of a successful SASL exchange.
+#[derive(Debug)]
+pub(crate) struct VerifiedLogin {
+    pub(crate) user: String,
+    pub(crate) method: AuthenticationMethod,
+    pub(crate) reauth_deadline: Option<MonotonicTime>,
+}
+
 /// The SASL authentication state of a connection whose listener requires it.
 #[derive(Debug, Default)]
 pub(crate) struct SaslSessionState {
     /// The SASL exchange in progress. It is shared with the future that waits for a Kerberos ticket to be validated.
     pub(crate) exchange: Rc<RefCell<Option<SaslServer>>>,
+    /// A login that a worker thread has verified. The session applies it before it handles the next request.
+    pub(crate) verified: Rc<RefCell<Option<VerifiedLogin>>>,
     /// Whether SASL tokens are sent raw, without Kafka request framing, as after SaslHandshake v0.
     pub(crate) uses_raw_tokens: bool,
     /// The authenticated user.
@@ -22,7 +33,7 @@ pub(crate) struct SaslSessionState {
 
 impl SaslSessionState {
     pub(crate) fn is_authenticated(&self) -> bool {
-        self.user.is_some()
+        self.user.is_some() || self.verified.borrow().is_some()
     }
 
     /// Checks whether a request may be served now.

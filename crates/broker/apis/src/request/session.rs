@@ -3,7 +3,7 @@
 use crate::request::authorization::Authorization;
 use crate::request::caller::{AuthenticationMethod, Caller, Identity, Principal};
 use crate::request::reply_to::ReplyTo;
-use crate::request::sasl_state::SaslSessionState;
+use crate::request::sasl_state::{SaslSessionState, VerifiedLogin};
 use crate::request::throttle::ClientQuotaManager;
 use coordinator_runtime::Coordinators;
 use network::{ProtocolError, TimerPool};
@@ -120,6 +120,14 @@ impl Session {
     pub(crate) fn set_principal(&mut self, principal: Principal, auth_method: AuthenticationMethod) {
         let identity = Arc::make_mut(&mut self.identity);
         (identity.principal, identity.auth_method) = (principal, auth_method);
+    }
+
+    /// Attributes all further requests on the connection to the user of a SASL login.
+    pub(crate) fn apply_login(&mut self, VerifiedLogin { user, method, reauth_deadline }: VerifiedLogin) {
+        if let Some(sasl) = self.sasl() {
+            (sasl.user, sasl.reauth_deadline) = (Some(user.clone()), reauth_deadline);
+        }
+        self.set_principal(Principal::user(user), method);
     }
 
     /// Makes all further requests on this connection be authorized as if they came from `principal` at `address`. The

@@ -17,13 +17,14 @@ use std::process::Command;
 /// What each node logs while it waits for the next one. The next node starts only then, as if a person started them.
 const WAITING_LINES: [&str; 3] = ["waiting for the controller", "waiting for more brokers", "ready "];
 /// Commands that must fail after the page has run, each with a part of its error message.
-const REJECTED_COMMANDS: [(&str, &str); 8] = [
+const REJECTED_COMMANDS: [(&str, &str); 9] = [
     (
         "thalweg server --data by-hand --console 127.0.0.1:7001 --set listeners=SASL_PLAINTEXT://127.0.0.1:7000 \
          --set security.inter.broker.protocol=SASL_PLAINTEXT --set sasl.enabled.mechanisms=SCRAM-SHA-512",
         "broker.protocol=SCRAM-SHA-512, set listener.name.sasl_plaintext.scram-sha-512.sasl.jaas.config=",
     ),
     ("thalweg user create bob --generate", "user bob already exists"),
+    ("thalweg user create node-1 --generate", "node-1 is reserved for a certificate"),
     ("thalweg user delete alice", "user alice does not exist"),
     ("thalweg user set-password alice --generate", "user alice does not exist"),
     ("thalweg user create dave </dev/null", "it is empty"),
@@ -50,6 +51,17 @@ const REJECTED_LOGINS: [(&str, &str); 5] = [
 const WITHOUT_FIRST_NODE: &str = "echo '{\"amount\":40}' | thalweg produce payments
     PGSERVICEFILE=security/clients/admin/pg_service.conf psql service=thalweg -c 'SELECT 1'";
 
+/// Logs in with PLAIN until the node with the process ID `$pid` is seen to hash a password outside its event loops.
+const AWAIT_PASSWORD_THREAD: &str = "until [[ -v seen ]]; do
+      kcat -F security/clients/admin/kcat.conf -b localhost:9092 -L >/dev/null &
+      while [[ ! -v seen && -d /proc/$! ]]; do grep -qsx password-check /proc/$pid/task/*/comm && seen=1; done
+      wait $!
+    done";
+/// A user who may write to one topic, and who has no registry URL.
+const PRODUCE_WITHOUT_REGISTRY: &str = "thalweg acl allow carol produce --topic payments >/dev/null
+    until echo '{\"amount\":0}' | thalweg produce payments --command-config security/carol.properties 2>errors
+    do :; done; cat errors >&2";
+
 /// A reader's machine and terminal.
 struct Machine<'s> {
     ctx: &'s ScenarioContext<'s>,
@@ -73,6 +85,10 @@ pub(in crate::scenarios) fn secure_cluster_starts_without_warnings(ctx: &Scenari
     ensure(machine.nodes.len() == WAITING_LINES.len(), || format!("{SECURITY_PAGE} does not start three nodes"))?;
     REJECTED_COMMANDS.into_iter().try_for_each(|(line, error)| machine.expect_error(line, error))?;
     machine.nodes.iter().try_for_each(|node| check_log(&node.output_text(), |_| false))?;
+    let pid = machine.nodes[0].pid();
+    run(&mut machine.shell(&format!("pid={pid}; {AWAIT_PASSWORD_THREAD}")), CLIENT_DEADLINE)?;
+    let warnings = run(&mut machine.shell(PRODUCE_WITHOUT_REGISTRY), CLIENT_DEADLINE)?.stderr;
+    ensure(warnings.is_empty(), || format!("produce warned an ordinary user: {warnings}"))?;
     REJECTED_LOGINS.into_iter().try_for_each(|(line, error)| machine.expect_error(line, error))?;
     stop_node(machine.nodes.remove(0))?;
     // The client files name every node, so they keep working without the first one.
@@ -90,6 +106,7 @@ fn stop_node(node: ChildProcess) -> Result<(), TestError> {
 
 fn check_log(log: &str, is_expected: impl Fn(&str) -> bool) -> Result<(), TestError> {
     let is_problem = |line: &&str| line.contains(" WARN ") || line.contains(" ERROR ") || line.starts_with("thalweg:");
+    ensure(!log.contains("unclean shutdown"), || "a new node reported an unclean shutdown".to_owned())?;
     let problems: Vec<&str> = log.lines().filter(is_problem).filter(|line| !is_expected(line)).collect();
     ensure(log.contains(" INFO ") && problems.is_empty(), || format!("a node logged:\n{}", problems.join("\n")))
 }

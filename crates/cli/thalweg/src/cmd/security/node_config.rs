@@ -78,6 +78,8 @@ thalweg.sasl.plain.scram.enable=true
 # Users can do only what their ACLs allow. Super users can do everything.
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:{admin};{node_users}
+# No password or token can give access as a node. If you add a node, add its user to both lists.
+thalweg.certificate.only.users={node_users}
 
 default.replication.factor={replicas}
 min.insync.replicas={min_isr}
