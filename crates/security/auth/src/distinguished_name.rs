@@ -3,6 +3,7 @@
 
 use x509_parser::asn1_rs::{Any, Tag, ToDer};
 use x509_parser::nom::Parser;
+use x509_parser::oid_registry::OID_KEY_TYPE_EC_PUBLIC_KEY;
 use x509_parser::prelude::{AttributeTypeAndValue, X509Certificate, X509CertificateParser, X509Name};
 
 /// Attributes that have a short name, keyed by object identifier.
@@ -39,6 +40,13 @@ pub(crate) fn is_issuer_of(issuer: &[u8], certificate: &[u8]) -> bool {
     parse_certificate(issuer)
         .zip(parse_certificate(certificate))
         .is_some_and(|(a, b)| a.subject().as_raw() == b.issuer().as_raw())
+}
+
+/// Returns the public key of a DER certificate, or `None` unless it is an elliptic curve key.
+pub(crate) fn elliptic_curve_public_key(certificate: &[u8]) -> Option<Vec<u8>> {
+    let certificate = parse_certificate(certificate)?;
+    let info = certificate.public_key();
+    (info.algorithm.algorithm == OID_KEY_TYPE_EC_PUBLIC_KEY).then(|| info.subject_public_key.data.to_vec())
 }
 
 fn parse_certificate(der: &[u8]) -> Option<X509Certificate<'_>> {

@@ -3,6 +3,7 @@
 //! As in Java, the format is detected from the first bytes of the file, because Java has long written PKCS #12 data to
 //! files named `.jks`.
 
+mod elliptic_curve;
 mod jks;
 mod pem;
 mod pkcs12;
@@ -70,7 +71,7 @@ impl KeyStore {
         password: Option<&Secret>,
         key_password: Option<&Secret>,
     ) -> Result<KeyStore, ConfigError> {
-        match (kind, bytes) {
+        let mut store = match (kind, bytes) {
             (StoreKind::Pem, _) => pem::read_store(bytes, key_password.or(password)),
             (StoreKind::Java, [0xfe, 0xed, 0xfe, 0xed, ..]) => jks::read_store(bytes, password, key_password),
             (StoreKind::Java, [0x30, ..]) => pkcs12::read_store(bytes, password, key_password),
@@ -82,7 +83,13 @@ impl KeyStore {
                 Err("the file contains PEM text: set the store type to PEM".into())
             }
             (StoreKind::Java, _) => Err("the file is neither a PKCS12 nor a JKS store".into()),
+        }?;
+        for KeyEntry { key, chain } in &mut store.keys {
+            if let Some(complete) = chain.first().and_then(|leaf| elliptic_curve::with_public_key(key, leaf)) {
+                *key = complete;
+            }
         }
+        Ok(store)
     }
 }
 

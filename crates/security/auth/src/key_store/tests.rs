@@ -93,3 +93,15 @@ fn certificate_expiry_is_read_in_milliseconds() {
     assert!((2120..2200).contains(&(1970 + expiry_ms / 31_556_952_000)), "{expiry_ms}");
     assert_eq!(crate::certificate_expiry_ms(b"no certificate"), None);
 }
+
+#[test]
+fn elliptic_curve_keys_from_keytool_can_sign() {
+    use ring::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, ECDSA_P384_SHA384_ASN1_SIGNING, EcdsaKeyPair};
+    for (name, algorithm) in
+        [("p256.jks", &ECDSA_P256_SHA256_ASN1_SIGNING), ("p384.p12", &ECDSA_P384_SHA384_ASN1_SIGNING)]
+    {
+        let store = load_test_store(name, "secret").expect("the store should parse");
+        let pair = EcdsaKeyPair::from_pkcs8(algorithm, &store.keys[0].key, &ring::rand::SystemRandom::new());
+        assert!(pair.is_ok(), "{name}: {pair:?}");
+    }
+}

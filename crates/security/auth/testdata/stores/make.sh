@@ -30,6 +30,11 @@ for type in p12 jks; do
   keytool -importcert -noprompt -alias ca -file ca.pem -keystore "trust.$type" -storepass secret \
     -storetype "$([ $type = p12 ] && echo PKCS12 || echo JKS)" 2>/dev/null
 done
+# The keys that keytool generates itself do not contain their public key.
+keytool -genkeypair -keyalg EC -groupname secp256r1 -dname CN=node -validity 36500 -keystore p256.jks \
+  -storetype JKS -storepass secret -keypass secret 2>/dev/null
+keytool -genkeypair -keyalg EC -groupname secp384r1 -dname CN=node -validity 36500 -keystore p384.p12 \
+  -storetype PKCS12 -storepass secret 2>/dev/null
 openssl pkcs12 -export -nokeys -certpbe NONE -in ca.pem -passout pass:secret -out trust-clear.p12
 # keytool cannot give a key its own password, but Java's API can.
 cat >"$work/Two.java" <<'JAVA'

@@ -357,6 +357,11 @@ fn unusable_key_message(error: &rustls::Error) -> String {
             -extfile) are not supported: reissue the certificate with a subjectAltName"
             .into();
     }
+    if error.to_string().contains("failed to parse private key") {
+        return "ssl.keystore.location: the private key is unsupported or does not match its certificate: use an RSA \
+            key with 2048 to 4096 bits, an EC key on P-256 or P-384, or an Ed25519 key"
+            .into();
+    }
     format!("ssl.keystore.location: {error}")
 }
 

@@ -1,0 +1,26 @@
+//! Completes the elliptic curve keys that Java generates. RFC 5915 makes the public key inside a private key optional.
+//! Java omits it, but the TLS library requires it.
+
+use crate::distinguished_name::elliptic_curve_public_key;
+use pkcs8::der::asn1::Any;
+use pkcs8::der::{Decode, Encode, Tag, TagNumber, Tagged};
+
+/// The tag of `publicKey` in an `ECPrivateKey`.
+const PUBLIC_KEY_TAG: Tag = Tag::ContextSpecific { constructed: true, number: TagNumber(1) };
+
+/// Returns the PKCS #8 `key` with the public key of its `certificate` added. Returns `None` unless `key` is an elliptic
+/// curve key without one. The TLS library checks that the two keys belong together.
+pub(super) fn with_public_key(key: &[u8], certificate: &[u8]) -> Option<Vec<u8>> {
+    let point = elliptic_curve_public_key(certificate)?;
+    let mut info = Vec::<Any>::from_der(key).ok()?;
+    let private_key = info.get_mut(2).filter(|field| field.tag() == Tag::OctetString)?;
+    let mut fields = Vec::<Any>::from_der(private_key.value()).ok()?;
+    if fields.get(1)?.tag() != Tag::OctetString || fields.iter().any(|field| field.tag() == PUBLIC_KEY_TAG) {
+        return None;
+    }
+    // A bit string starts with its number of unused bits.
+    let bits = Any::new(Tag::BitString, [&[0], &point[..]].concat()).ok()?;
+    fields.push(Any::new(PUBLIC_KEY_TAG, bits.to_der().ok()?).ok()?);
+    *private_key = Any::new(Tag::OctetString, fields.to_der().ok()?).ok()?;
+    info.to_der().ok()
+}
