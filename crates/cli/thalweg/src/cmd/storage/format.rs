@@ -20,9 +20,11 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use types::{SeededRng, Timestamp, Uuid};
 
+const CLUSTER_ID_BYTES_MAX: usize = 255;
+
 #[derive(Args)]
 pub(crate) struct FormatArgs {
-    /// The cluster ID: 22 characters, as printed by `storage random-uuid`
+    /// The cluster ID, which is the same on every node, such as the output of `storage random-uuid`
     #[arg(long, short = 't')]
     cluster_id: String,
     /// The node's server.properties
@@ -60,8 +62,8 @@ pub(crate) struct FormatArgs {
 pub(super) fn run(args: &FormatArgs) -> Result<(), Failure> {
     let config = load_config(&args.config, &args.set)?;
     // Store the ID as it is spelled, as Kafka does. Several spellings decode to one UUID, but nodes compare the text.
-    args.cluster_id.parse::<Uuid>().map_err(Failure::msg)?;
     let cluster_id = args.cluster_id.as_str();
+    check_cluster_id(cluster_id)?;
     let mut rng = os_seeded_rng()?;
     let voters = initial_voters(args, &config, &mut rng)?;
     let levels = feature_levels(args, &config)?;
@@ -109,6 +111,19 @@ pub(crate) fn format_with_cluster_id(config: &NodeConfig, cluster_id: Uuid, disk
     LogDirFormatSpec { config, cluster_id, feature_levels: &levels, voters: voters.as_ref(), users: &[] }
         .write_to(disk, &dirs, &mut rng)?;
     Ok(true)
+}
+
+/// Checks that `meta.properties` can hold a cluster ID. Like Kafka, this does not require a UUID.
+fn check_cluster_id(id: &str) -> Result<(), Failure> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.=+/".contains(&byte);
+    if (1..=CLUSTER_ID_BYTES_MAX).contains(&id.len()) && id.bytes().all(is_allowed) {
+        return Ok(());
+    }
+    Err(Failure::msg(format!(
+        "`{}` is not a valid cluster ID: use 1 to {CLUSTER_ID_BYTES_MAX} letters, digits and the characters -_.=+/, \
+         such as the output of `thalweg storage random-uuid`",
+        id.escape_debug()
+    )))
 }
 
 /// Fails if `dir`, which is not formatted, contains files.

@@ -13,7 +13,8 @@
 //! A voter that lost its disk has forgotten its votes and its log, so it must not reuse its directory ID (KIP-853).
 
 use super::{
-    LogDirFormatSpec, all_dirs, default_feature_levels, new_cluster_id, os_seeded_rng, parse_voter, standalone_voters,
+    LogDirFormatSpec, all_dirs, check_cluster_id, default_feature_levels, new_cluster_id, os_seeded_rng, parse_voter,
+    standalone_voters,
 };
 use crate::cmd::environment::{CLUSTER_ID, Environment, INITIAL_CONTROLLERS};
 use cli_common::output::Failure;
@@ -32,7 +33,6 @@ use types::{SeededRng, Uuid};
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The first version of Fetch with topic IDs.
 const PROBE_FETCH_VERSION: i16 = 13;
-const CLUSTER_ID_BYTES_MAX: usize = 255;
 
 /// How to format empty storage if `CLUSTER_ID` is not set.
 #[derive(Clone, Copy)]
@@ -103,18 +103,6 @@ fn needs_format(dirs: &[PathBuf], cluster_id: Option<&str>) -> Result<bool, Fail
         dirs.iter().try_for_each(|dir| super::check_empty(dir))?;
     }
     Ok(!is_formatted)
-}
-
-/// Checks that `meta.properties` can hold a cluster ID. Like Kafka, this does not require a UUID.
-fn check_cluster_id(id: &str) -> Result<(), Failure> {
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.=+/".contains(&byte);
-    if (1..=CLUSTER_ID_BYTES_MAX).contains(&id.len()) && id.bytes().all(is_allowed) {
-        return Ok(());
-    }
-    Err(Failure::msg(format!(
-        "`{}` is not a valid cluster ID: use the output of `thalweg storage random-uuid`",
-        id.escape_debug()
-    )))
 }
 
 fn bootstrap_servers(config: &NodeConfig) -> impl Iterator<Item = &str> {

@@ -147,3 +147,18 @@ fn initial_controllers_option_determines_the_voters_and_the_directory_id() {
         .expect("the directory should be formatted");
     assert_eq!(meta.directory_id, Some(voters[0].directory_id));
 }
+
+#[test]
+fn cluster_id_is_stored_as_written_and_need_not_be_a_uuid() {
+    for (case, id) in ["MkU3OEVBNTcwNTJENDM2Qk", "kafka-cluster-1", "", "two\nlines"].into_iter().enumerate() {
+        let scratch = TempDir::new(&format!("format-cluster-id-{case}"));
+        let defaults = storage_format_args(write_node_config(&scratch, BOOTSTRAP_SERVERS));
+        let result = run(&FormatArgs { cluster_id: id.to_owned(), ..defaults });
+        if case < 2 {
+            result.expect("formats");
+            assert_eq!(MetaProperties::load(&RealDisk::new(), &scratch.join("a")).unwrap().unwrap().cluster_id, id);
+        } else {
+            assert!(error_message(result).contains("not a valid cluster ID"), "{id}");
+        }
+    }
+}
