@@ -126,6 +126,8 @@ pub struct PartitionRegistry {
     has_missing_dirs: AtomicBool,
     /// The partitions in missing log directories, with their topic IDs.
     partitions_in_missing_dirs: Mutex<BTreeMap<TopicPartition, Uuid>>,
+    /// The partitions in missing log directories for which no error has been logged yet.
+    unreported_offline: Mutex<Vec<(TopicPartition, placement::OfflineLogDirId)>>,
     /// The log directories that get no new replicas, according to the metadata.
     cordoned: Mutex<Vec<Uuid>>,
     /// Whether tiered storage is enabled.
@@ -191,6 +193,7 @@ impl PartitionRegistry {
             duplicate_dirs: Mutex::new(found.duplicates),
             has_missing_dirs: AtomicBool::new(false),
             partitions_in_missing_dirs: Mutex::default(),
+            unreported_offline: Mutex::default(),
             cordoned: Mutex::default(),
             assignments: PendingDirAssignments::default(),
             log_reports: PendingLogReports::default(),
@@ -372,6 +375,7 @@ impl PartitionRegistry {
         let count = missing.len();
         self.open_all(missing);
         self.open_all(self.review_unopened_logs(config, image, changes));
+        self.report_missing_dirs(Vec::new());
         if !changes.configs.is_empty() {
             self.reconfigure(config, image, changes);
         }

@@ -4,7 +4,7 @@
 
 use super::PartitionRegistry;
 use super::partition::Partition;
-use super::placement::{OfflineLogDirId, log_missing_dirs};
+use super::placement::OfflineLogDirId;
 use crate::placement::UnopenedPartition;
 use log_dirs::{GroupCommitMember, LogDirHandle};
 use partition_log::{Log, LogConfig, LogError, LogOptions, PendingLogSync};
@@ -80,7 +80,7 @@ impl PartitionRegistry {
                 Err(error) => log_open_failure(&missing.tp, &error),
             }
         }
-        log_missing_dirs(&offline);
+        self.report_missing_dirs(offline);
         let names: Vec<TopicPartition> = opened.iter().map(|(missing, _)| missing.tp.clone()).collect();
         self.sync_new_partitions(&mut opened, &mut dirs);
         opened.into_iter().for_each(|(missing, log)| self.bring_online(missing, log));

@@ -134,9 +134,30 @@ impl PartitionRegistry {
         let is_counted_on = partition.isr.contains(&self.node) || partition.elr.contains(&self.node);
         let is_spare = (partition.leader != NodeId::NONE && !is_counted_on)
             || self.disabled_checks.allow_unsafe_replica_recreate.is_active();
-        // The metadata of a quorum's only voter is never out of date.
-        let is_current = self.incarnation.get().is_none() || self.is_broker_registered.load(Ordering::Acquire);
-        is_spare && is_current && !self.dirs.iter().any(LogDirHandle::is_offline)
+        is_spare && self.is_metadata_current() && !self.dirs.iter().any(LogDirHandle::is_offline)
+    }
+
+    /// Returns whether the metadata includes this process's registration. The metadata of a quorum's only voter is
+    /// never out of date.
+    fn is_metadata_current(&self) -> bool {
+        self.incarnation.get().is_none() || self.is_broker_registered.load(Ordering::Acquire)
+    }
+
+    /// Logs errors for partitions that stay offline. Waits until this process is registered, because only then can it
+    /// re-create the replicas of a replaced disk.
+    pub(super) fn report_missing_dirs(&self, offline: Vec<(TopicPartition, OfflineLogDirId)>) {
+        let mut unreported = self.unreported_offline.lock();
+        let may_be_recreated = !self.is_metadata_current() && !self.dirs.iter().any(LogDirHandle::is_offline);
+        if may_be_recreated && unreported.is_empty() && !offline.is_empty() {
+            tracing::info!("some replicas are in no log directory; waiting for registration to re-create them");
+        }
+        unreported.extend(offline);
+        if !may_be_recreated && !unreported.is_empty() {
+            let mut offline = std::mem::take(&mut *unreported);
+            let missing = self.partitions_in_missing_dirs.lock();
+            offline.retain(|(tp, _)| missing.contains_key(tp));
+            log_missing_dirs(&offline);
+        }
     }
 
     /// Chooses the log directory for a partition that has no directory yet.
@@ -260,7 +281,7 @@ fn may_have_changed_log_dir(partition: &PartitionRegistration) -> bool {
 }
 
 /// Logs one error per missing log directory about the partitions in it.
-pub(super) fn log_missing_dirs(offline: &[(TopicPartition, OfflineLogDirId)]) {
+fn log_missing_dirs(offline: &[(TopicPartition, OfflineLogDirId)]) {
     let mut by_dir: BTreeMap<OfflineLogDirId, Vec<&TopicPartition>> = BTreeMap::new();
     offline.iter().for_each(|(tp, dir)| by_dir.entry(*dir).or_default().push(tp));
     for (OfflineLogDirId(id), partitions) in by_dir {
@@ -268,7 +289,7 @@ pub(super) fn log_missing_dirs(offline: &[(TopicPartition, OfflineLogDirId)]) {
         tracing::error!(
             directory_id = directory,
             partitions = partitions.len(),
-            primary_dirs = %partitions[0],
+            first_partition = %partitions[0],
             "partitions are offline because their log directory is missing; they stay offline until the directory is \
              restored to log.dirs, a new leader is available to replicate from, or their topics are deleted"
         );

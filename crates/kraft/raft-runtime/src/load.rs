@@ -247,11 +247,17 @@ fn open_log(
         first_dirty_offset: Offset::ZERO,
         had_clean_shutdown,
     };
-    if !had_clean_shutdown {
+    // A newly formatted directory has no clean shutdown marker, but no segment to recover either.
+    let has_segments = || {
+        let names = disk.list_names(dir).map_err(DiskError::context("list", dir))?;
+        Ok::<_, DiskError>(names.iter().any(|(name, _)| Path::new(name).extension().is_some_and(|end| end == "log")))
+    };
+    let needs_recovery = !had_clean_shutdown && has_segments()?;
+    if needs_recovery {
         progress.add_logs(1);
     }
     let (log, recovery) = Log::open_with_progress(Arc::clone(disk), options, progress)?;
-    if !had_clean_shutdown {
+    if needs_recovery {
         progress.record_log_done(&recovery);
     }
     if recovery.truncated_bytes > 0 {
