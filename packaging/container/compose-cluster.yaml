@@ -43,10 +43,12 @@ services:
       KAFKA_THALWEG_SCHEMA_REGISTRY_LISTEN: 0.0.0.0:8081
       KAFKA_THALWEG_REST_PROXY_LISTEN: 0.0.0.0:8082
       KAFKA_THALWEG_SQL_LISTEN: 0.0.0.0:8088
+      KAFKA_THALWEG_SQL_POSTGRES_LISTEN: 0.0.0.0:5433
     ports:
       - 127.0.0.1:9092:9092
       - 127.0.0.1:8080-8082:8080-8082
       - 127.0.0.1:8088:8088
+      - 127.0.0.1:5433:5433
     volumes: ["data-1:/var/lib/kafka/data"]
   kafka-2:
     <<: *node

@@ -77,6 +77,8 @@ services_respond() {
   eventually has_output '"id":1' curl --silent --json '{"schema":"\"string\""}' localhost:8081/subjects/s/versions
   eventually has_output events curl --silent localhost:8082/topics
   eventually has_output events curl --silent --json '{"ksql":"SHOW TOPICS;"}' localhost:8088/ksql
+  # The server answers PostgreSQL's SSLRequest with N, because it has no certificate.
+  eventually has_output N bash -c 'exec 3<>/dev/tcp/127.0.0.1/5433; printf "\0\0\0\10\4\322\26/" >&3; head -c 1 <&3'
 }
 
 check_shipped_one_node() {

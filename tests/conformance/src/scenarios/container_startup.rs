@@ -95,6 +95,22 @@ pub(super) fn open_listener_needs_opt_in(context: &ScenarioContext<'_>) -> Resul
     Ok(())
 }
 
+pub(super) fn open_postgres_port_needs_opt_in(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    ensure_network_tools()?;
+    let script = "ip link set lo up; ip address add 10.0.0.1 dev lo
+        \"$0\" server --data \"$1\" --sql 127.0.0.1:8088 --postgres 10.0.0.1:5433 & trap 'kill $!; wait' EXIT
+        until \"$2\" -h 10.0.0.1 -p 5433 -Atc 'SELECT 6 * 7'; do kill -0 $!; sleep 0.1; done";
+    let (binary, psql) = (thalweg_binary(context)?, conformance::external_tools::psql_binary()?);
+    let query = |variables: &str| {
+        let mut command = with_variables(Path::new("unshare"), variables);
+        command.args(["--net", "bash", "-ec", script]).arg(&binary).arg(context.path("data")).arg(&psql);
+        command
+    };
+    expect_failure(&mut query(""), "set thalweg.insecure.listeners=true")?;
+    let output = run(&mut query("KAFKA_THALWEG_INSECURE_LISTENERS=true"), CLIENT_DEADLINE)?;
+    ensure_contains(&output.stdout_text(), &["\n42\n"])
+}
+
 pub(super) fn emptied_voter_rejoins(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let address = || format!("127.0.0.1:{}", context.reserve_port());
     let (clients, controllers) = ([address(), address(), address()], [address(), address(), address()]);
@@ -134,6 +150,14 @@ pub(super) fn emptied_voter_rejoins(context: &ScenarioContext<'_>) -> Result<(),
         Ok(matches!(roles.collect::<Vec<_>>()[..], ["voter" | "leader"]).then_some(()))
     };
     poll_until(CLIENT_DEADLINE, || "node 2 is not a voter".to_owned(), has_rejoined)?;
+    // Replacing a disk is routine, so the node re-creates its replicas without logging an error.
+    cli.run_for_stdout(&["topic", "create", "replicated", "--replication-factor", "3"])?;
+    third.terminate(CLIENT_DEADLINE)?;
+    std::fs::remove_dir_all(context.path("data-2")).context("data-2")?;
+    let third = await_ready(ChildProcess::start(&mut server(2, &cluster), &context.path("replaced.log"))?)?;
+    third.await_line(CLIENT_DEADLINE, |line| line.contains("re-creating the replica").then_some(()))?;
+    let log = third.output_text();
+    ensure(!log.contains(" ERROR ") && !log.contains("unclean shutdown"), || format!("unexpected log: {log}"))?;
     // Without a leader, an emptied voter could help a lagging one win, and committed metadata would be lost.
     drop((majority, third));
     std::fs::remove_dir_all(context.path("data-1")).context("data-1")?;

@@ -235,12 +235,22 @@ impl ChildProcessKind {
         // The Postgres listener gets its own options, because that protocol negotiates TLS itself and authenticates
         // with SCRAM.
         let has_authentication = access.anonymous != AnonymousAccess::Trusted;
-        let postgres =
-            ListenerOptions { has_authentication, protocol_protects_passwords: true, ..ListenerOptions::default() };
+        let postgres = ListenerOptions {
+            has_authentication,
+            protocol_protects_passwords: true,
+            allow_unauthenticated_remote: http.allow_unauthenticated_remote,
+            ..ListenerOptions::default()
+        };
         let mut listeners = Vec::new();
         for (port, name, title) in self.ports {
             let Some(address) = non_empty_config_value(config, name) else { continue };
-            let listener = bind_with_retry(address, if *port == ServicePort::Postgres { &postgres } else { &http })?;
+            let listener = bind_with_retry(address, if *port == ServicePort::Postgres { &postgres } else { &http });
+            let listener = listener.map_err(|error| match error {
+                ListenError::Unauthenticated(_) => Failure::msg(format!(
+                    "{name}: {error}. If only trusted machines can reach it, set thalweg.insecure.listeners=true"
+                )),
+                error => Failure::msg(format!("{name}: {error}")),
+            })?;
             let address =
                 if *port == ServicePort::Postgres { listener.address().to_string() } else { listener.to_string() };
             tracing::info!(address, "{title}");
