@@ -48,6 +48,7 @@ fn fetch_maven_jars() -> Result<(), TestError> {
     external_tools::java_peer(&external_tools::kafka_jars()?)?;
     external_tools::engines::jars("connect")?;
     external_tools::engines::jars("connect-file")?;
+    external_tools::engines::jars("connect-console")?;
     external_tools::java_schemas().map(drop)
 }
 

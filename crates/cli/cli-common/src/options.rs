@@ -42,6 +42,28 @@ pub struct HttpOptions {
 }
 
 impl HttpOptions {
+    /// Like [`ConnectionArgs::service_access`], but for the cluster at `bootstrap` with the client config `settings`.
+    #[must_use]
+    pub fn cluster_access(&self, bootstrap: &str, settings: &Properties) -> ClusterAccess {
+        let protocol = settings.get("security.protocol").unwrap_or_default().to_ascii_uppercase();
+        let mechanism = settings.get("sasl.mechanism").and_then(|name| Mechanism::parse(name.trim()).ok());
+        // Like a certificate, a Kerberos ticket identifies only the service itself: its users cannot pass theirs on.
+        let mechanism = mechanism.filter(|mechanism| *mechanism != Mechanism::Gssapi);
+        let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
+        let service =
+            KafkaEndpoint { bootstrap: bootstrap.to_owned(), properties: settings.iter().map(owned).collect() };
+        let logins = mechanism.filter(|_| protocol.starts_with("SASL_")).map(|mechanism| LoginSettings {
+            endpoint: service.clone(),
+            mechanisms: vec![mechanism.name().to_owned()],
+        });
+        let anonymous = if logins.is_some() { AnonymousAccess::Rejected } else { AnonymousAccess::Trusted };
+        let key_store = |path: &PathBuf| {
+            [("ssl.keystore.type", "PEM"), ("ssl.keystore.location", &path.display().to_string())].map(owned).into()
+        };
+        let tls = self.tls_key.as_ref().map(key_store);
+        ClusterAccess { service, anonymous, logins, acts_for_users: false, tls }
+    }
+
     /// Returns the listener options for an HTTP service, such as the REST proxy, that runs on its own instead of as
     /// part of a node.
     pub fn listener_options(&self, access: &ClusterAccess) -> Result<ListenerOptions, Failure> {
@@ -177,24 +199,7 @@ impl ConnectionArgs {
     /// Returns the settings with which an HTTP service, such as the REST proxy, connects to this cluster when it does
     /// not run as part of a node. If the cluster uses SASL, the service's users log in with their own credentials.
     pub fn service_access(&self, http: &HttpOptions) -> Result<ClusterAccess, Failure> {
-        let settings = self.load_client_config()?;
-        let protocol = settings.get("security.protocol").unwrap_or_default().to_ascii_uppercase();
-        let mechanism = settings.get("sasl.mechanism").and_then(|name| Mechanism::parse(name.trim()).ok());
-        // Like a certificate, a Kerberos ticket identifies only the service itself: its users cannot pass theirs on.
-        let mechanism = mechanism.filter(|mechanism| *mechanism != Mechanism::Gssapi);
-        let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
-        let service =
-            KafkaEndpoint { bootstrap: self.bootstrap_servers()?, properties: settings.iter().map(owned).collect() };
-        let logins = mechanism.filter(|_| protocol.starts_with("SASL_")).map(|mechanism| LoginSettings {
-            endpoint: service.clone(),
-            mechanisms: vec![mechanism.name().to_owned()],
-        });
-        let anonymous = if logins.is_some() { AnonymousAccess::Rejected } else { AnonymousAccess::Trusted };
-        let key_store = |path: &PathBuf| {
-            [("ssl.keystore.type", "PEM"), ("ssl.keystore.location", &path.display().to_string())].map(owned).into()
-        };
-        let tls = http.tls_key.as_ref().map(key_store);
-        Ok(ClusterAccess { service, anonymous, logins, acts_for_users: false, tls })
+        Ok(http.cluster_access(&self.bootstrap_servers()?, &self.load_client_config()?))
     }
 
     /// Returns the bootstrap addresses that the user selected, or else those of a local node.

@@ -1,9 +1,10 @@
 // Application layout: routing, login, keyboard shortcuts and the stale data warning.
 
 import { ApiError, buildUrl, get, post, remove } from "./lib/api.js";
+import { CLUSTER_NAME, CLUSTER_PREFIX, currentPath, switchCluster, withPrefix } from "./lib/cluster.js";
 import { h, morph } from "./lib/dom.js";
 import { time } from "./lib/format.js";
-import { badge, button, callout, emptyState, field, icon, loading } from "./lib/ui.js";
+import { badge, button, callout, emptyState, field, icon, loading, select } from "./lib/ui.js";
 
 /**
  * The console's sections, in the order of the navigation. `list` loads the page at `/PATH`, and `detail` loads the page
@@ -28,7 +29,7 @@ const BACKOFF_FACTOR = 200;
 const BACKOFF_MAX_MS = 30_000;
 
 const app = document.getElementById("app");
-const state = { session: null, loginMethods: null, login: null, help: false, isMenuOpen: false, toast: null };
+const state = { session: null, clusters: [CLUSTER_NAME], loginMethods: null, login: null, help: false, isMenuOpen: false, toast: null };
 let page = null;
 let isRenderScheduled = false;
 
@@ -162,13 +163,27 @@ function frame() {
     h("a.skip", { href: "#main" }, "Skip to content"),
     h("header", { class: state.isMenuOpen ? "side open" : "side" },
       h("a.brand", { href: "/" }, h("img", { src: "/assets/icon.svg", alt: "", width: 26, height: 26 }), "Thalweg"),
+      clusterSwitcher(),
       button("Menu", { class: "menu", icon: "Menu", iconOnly: true, "aria-expanded": String(state.isMenuOpen), onclick: toggleMenu }),
       h("nav", { "aria-label": "Pages" }, availableSections().map(link)),
       accountMenu()),
-    h("main", { id: "main", tabindex: -1 }, notice(), page.view(), page.dialog?.()),
+    // The dialog has a fixed place, because a dialog that is moved stops being modal.
+    h("main", { id: "main", tabindex: -1 }, notice(), h("div.dialogs", null, page.dialog?.()), page.view()),
     h("div.toasts", { role: "status" }, state.toast && callout("good", state.toast.message)),
     state.help && help(),
   ];
+}
+
+/** Renders the list of clusters, if the console has several. Switching keeps the section, but not the topic or group. */
+function clusterSwitcher() {
+  const onchange = ({ target }) => {
+    const name = target.value;
+    // The browser may restore this document when the user goes back.
+    target.value = CLUSTER_NAME;
+    switchCluster(name, encodeURIComponent(page.parts[0] ?? ""));
+  };
+  const options = state.clusters.map((name) => [name, name]);
+  return CLUSTER_NAME && h("div.cluster-switcher", { "data-key": `clusters ${options.length}` }, field("Cluster", select(options, { value: CLUSTER_NAME, onchange })));
 }
 
 const availableSections = () => SECTIONS.filter((section) => !section.isAvailable || section.isAvailable(state.session));
@@ -195,7 +210,7 @@ function accountMenu() {
   const isAnonymous = session?.user === "User:ANONYMOUS";
   const action = (label, iconName, onclick) => button(label, { kind: "ghost", icon: iconName, iconOnly: true, onclick });
   return h("div.account", null,
-    session?.read_only && badge("read-only", null, "The console was started with --console-read-only"),
+    session?.read_only && badge("read-only", null, "The console rejects all changes to this cluster"),
     session && h("p.user", { title: session.user }, icon("User"), h("span", null, isAnonymous ? "Anonymous" : session.user.replace(/^User:/, ""))),
     h("div.actions", null,
       action(theme.label, theme.icon, changeTheme),
@@ -229,6 +244,7 @@ function loginPage() {
   const head = [
     h("h1", null, h("img", { src: "/assets/icon.svg", alt: "", width: 28, height: 28 }), "Thalweg"),
     h("p.muted", null, "Log in with your Kafka credentials. Your ACLs determine what you can see and do."),
+    clusterSwitcher(),
     state.loginMethods.provider && h("a.button.primary", { href: buildUrl("/api/login", { then: location.pathname + location.search }) }, "Log in with SSO"),
   ];
   if (!state.loginMethods.password) return h("main.login", { id: "main" }, h("div.form", null, head, state.login.errorMessage && callout("bad", state.login.errorMessage)));
@@ -273,7 +289,7 @@ function showHelp(isVisible) {
 
 async function open() {
   page?.dispose();
-  const parts = pathSegments(location.pathname);
+  const parts = pathSegments(currentPath());
   const section = SECTIONS.find(({ path }) => path === (parts[0] ?? ""));
   const load = (parts.length > 1 && section?.detail) || section?.list || (async () => notFound);
   const opened = new Page(parts, new URLSearchParams(location.search));
@@ -287,7 +303,7 @@ async function open() {
     if (page !== opened) return;
     const { title, view } = createPage(opened);
     opened.view = view;
-    document.title = `${title} · Thalweg`;
+    document.title = [title, CLUSTER_NAME, "Thalweg"].filter(Boolean).join(" · ");
   });
 }
 
@@ -305,7 +321,7 @@ function notFound() {
 }
 
 function go(url) {
-  history.pushState(null, "", url);
+  history.pushState(null, "", withPrefix(url));
   open();
   scrollTo(0, 0);
   // Move the focus so that a screen reader starts reading the new page.
@@ -325,9 +341,19 @@ async function start() {
   }
 }
 
+async function loadClusters() {
+  try {
+    state.clusters = (await get("/api/clusters")).clusters;
+    draw();
+  } catch {
+    // The page reports an unreachable console itself.
+    setTimeout(loadClusters, 3000);
+  }
+}
+
 document.addEventListener("click", (event) => {
   const link = event.target.closest?.("a[href^='/']");
-  const isPage = link && !link.hasAttribute("download") && !link.getAttribute("href").startsWith("/api/");
+  const isPage = link && !link.hasAttribute("download") && !link.getAttribute("href").startsWith(`${CLUSTER_PREFIX}/api/`);
   if (!isPage || event.defaultPrevented || event.button || event.metaKey || event.ctrlKey || event.shiftKey) return;
   event.preventDefault();
   go(link.getAttribute("href"));
@@ -342,7 +368,7 @@ document.addEventListener("keydown", (event) => {
   isPrefixPending = event.key === "g" && !hadPrefix;
   const section = hadPrefix && availableSections().find(({ key }) => key === event.key);
   if (section) return go(`/${section.path}`);
-  if (event.key === "Escape" && !document.querySelector("dialog[open]")) document.querySelector("aside.record .head button")?.click();
+  if (event.key === "Escape" && !document.querySelector("dialog[open]")) document.querySelector("aside.record .card-header button")?.click();
   if (event.key === "?") showHelp(true);
   if (event.key === "/") {
     event.preventDefault();
@@ -371,3 +397,4 @@ try {
   // Local storage is unavailable; use the system theme.
 }
 start();
+if (CLUSTER_NAME) loadClusters();

@@ -33,7 +33,7 @@ fn redirect_to(page: &str, cookie: (&'static str, String)) -> ResponseWithHeader
 /// Returns the redirect URI registered with the provider.
 fn redirect_uri(service: &ConsoleService, request: &Request) -> String {
     let base = service.settings.url.clone().unwrap_or_else(|| request.base_url("localhost"));
-    format!("{}{CALLBACK_PATH}", base.trim_end_matches('/'))
+    format!("{}{}{CALLBACK_PATH}", base.trim_end_matches('/'), service.settings.path_prefix())
 }
 
 async fn start_login(
@@ -42,10 +42,12 @@ async fn start_login(
     request: &Request,
     query: &Query,
 ) -> Result<ResponseWithHeaders, HttpError> {
-    let then = query.get("then").unwrap_or("/");
+    let prefix = service.settings.path_prefix();
+    let then = query.get("then").unwrap_or(&prefix);
     let (state, page) = service.pending_logins.start(oidc, &redirect_uri(service, request), then).await?;
     let secure = if request.is_secure { "; Secure" } else { "" };
-    let cookie = format!("{STATE_COOKIE}={state}; Path=/api/login; Max-Age=600; HttpOnly; SameSite=Lax{secure}");
+    let cookie =
+        format!("{STATE_COOKIE}={state}; Path={prefix}/api/login; Max-Age=600; HttpOnly; SameSite=Lax{secure}");
     Ok(redirect_to(&page, ("set-cookie", cookie)))
 }
 
@@ -72,7 +74,7 @@ async fn finish_login(
     let credentials = Credentials::Bearer(token.token);
     service.users.authenticate(Some(credentials.clone()), request.client_ip).await?;
     let name = service.sessions.borrow_mut().create(Instant::now(), credentials, token.refresh);
-    Ok(redirect_to(&then, set_cookie_header(Some(&name), request.is_secure)))
+    Ok(redirect_to(&then, set_cookie_header(&service.settings.path_prefix(), Some(&name), request.is_secure)))
 }
 
 /// Refreshes a session's token shortly before it expires. Without a refresh token, the user must log in again.

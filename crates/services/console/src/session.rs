@@ -66,13 +66,14 @@ impl Sessions {
     }
 }
 
-/// Returns the header that sets the session cookie, or clears it if `name` is `None`.
-pub(crate) fn set_cookie_header(name: Option<&str>, is_secure: bool) -> (&'static str, String) {
+/// Returns the header that sets the session cookie, or clears it if `name` is `None`. The browser sends the
+/// cookie only to paths below `prefix`, so each cluster has its own.
+pub(crate) fn set_cookie_header(prefix: &str, name: Option<&str>, is_secure: bool) -> (&'static str, String) {
     let age = if name.is_some() { IDLE_MAX.as_secs() } else { 0 };
     // With `Secure`, the browser never sends the cookie in cleartext, even if it is directed to a plaintext port.
     let secure = if is_secure { "; Secure" } else { "" };
     let name = name.unwrap_or_default();
-    let value = format!("{SESSION_COOKIE}={name}; Path=/; Max-Age={age}; HttpOnly; SameSite=Strict{secure}");
+    let value = format!("{SESSION_COOKIE}={name}; Path={prefix}/; Max-Age={age}; HttpOnly; SameSite=Strict{secure}");
     ("set-cookie", value)
 }
 
@@ -106,9 +107,9 @@ mod tests {
         let mut create = || sessions.create(now, alice(), None);
         let (one, other) = (create(), create());
         assert!(one != other && one.len() >= 32, "{one}");
-        let (_, header) = set_cookie_header(Some(&one), true);
+        let (_, header) = set_cookie_header("", Some(&one), true);
         assert!(header.contains("HttpOnly") && header.contains("SameSite=Strict; Secure"), "{header}");
-        let (_, header) = set_cookie_header(None, false);
+        let (_, header) = set_cookie_header("", None, false);
         assert!(header.contains("Max-Age=0") && !header.contains("Secure"), "{header}");
     }
 }

@@ -1,6 +1,7 @@
 //! The HTTP services: `thalweg schema-registry`, `rest-proxy` and `console`. Each runs standalone against any Kafka
 //! cluster, or all three run in one child process of a node.
 
+mod console_clusters;
 mod console_settings;
 mod console_sql;
 mod console_sql_server;
@@ -11,12 +12,12 @@ use cli_common::options::{ConnectionArgs, HttpOptions, LogOptions};
 use cli_common::output::Failure;
 use cli_common::runtime::{announce_ready, serve_until_shutdown};
 use config::Properties;
+use console_clusters::{ClusterOption, console_cluster, standalone_settings};
 pub(crate) use console_settings::{ConsoleOptions, read_console_settings};
-use console_sql::ConsoleSqlExecutor;
 pub(crate) use console_sql_server::SQL_SERVER_SETTING;
-use http_server::{Listener, RunningService};
+use http_server::{ListenError, Listener, RunningService};
 use schema_registry::AuthConfig;
-use std::sync::Arc;
+use std::collections::BTreeSet;
 use supervisor::{ClusterAccess, ServicePort, SupervisedProcess};
 use telemetry::LogLevels;
 
@@ -44,6 +45,8 @@ pub(crate) struct RestProxyArgs {
 #[command(after_help = examples!(
     "thalweg console --bootstrap-server 127.0.0.1:9092 --listen 127.0.0.1:8080",
     "thalweg console --console-read-only --console-hide 'customers:value.email'",
+    "thalweg console --console-connect http://127.0.0.1:8083",
+    "thalweg console --cluster dev=127.0.0.1:9092 --cluster test=127.0.0.1:9192",
 ))]
 pub(crate) struct ConsoleArgs {
     /// The address to listen on, with https:// for TLS; port 0 picks a free port
@@ -53,6 +56,15 @@ pub(crate) struct ConsoleArgs {
     /// [default: the server that the brokers report]
     #[arg(long, value_name = "URL")]
     sql_server: Option<String>,
+    /// Serve this cluster at /clusters/NAME; may be repeated. SOURCE is a profile (by default NAME), the path of a client
+    /// config file, or HOST:PORT. The profile or file can set thalweg.console.* configs for its cluster
+    #[arg(
+        long = "cluster",
+        value_name = "NAME[=SOURCE]",
+        value_parser = ClusterOption::parse,
+        conflicts_with_all = ["bootstrap", "profile", "command_config", "sql_server", "console_oidc", "console_connect"]
+    )]
+    clusters: Vec<ClusterOption>,
     #[command(flatten)]
     options: ConsoleOptions,
     #[command(flatten)]
@@ -70,21 +82,17 @@ struct StandaloneServiceArgs {
 }
 
 impl StandaloneServiceArgs {
-    fn launcher_and_listener(
-        &self,
-        address: &str,
-        settings: Properties,
-    ) -> Result<(ServiceLauncher, Listener), Failure> {
+    fn launcher_and_listener(&self, address: &str) -> Result<(ServiceLauncher, Listener), Failure> {
         self.log.init(LogLevels::default());
         let access = self.connection.service_access(&self.http)?;
         let listener = self.http.listen(address, &access)?;
-        Ok((ServiceLauncher { auth_config: access.auth_config()?, access, settings }, listener))
+        Ok((ServiceLauncher { auth_config: access.auth_config()?, access }, listener))
     }
 }
 
 impl SchemaRegistry {
     pub(crate) fn run(&self) -> Result<(), Failure> {
-        let (services, listener) = self.standalone.launcher_and_listener(&self.listen, Properties::default())?;
+        let (services, listener) = self.standalone.launcher_and_listener(&self.listen)?;
         let address = listener.address();
         serve_until_shutdown(&[services.schema_registry(listener)?], || {
             announce_ready(self.standalone.connection.output, address)
@@ -94,7 +102,7 @@ impl SchemaRegistry {
 
 impl RestProxyArgs {
     pub(crate) fn run(&self) -> Result<(), Failure> {
-        let (services, listener) = self.standalone.launcher_and_listener(&self.listen, Properties::default())?;
+        let (services, listener) = self.standalone.launcher_and_listener(&self.listen)?;
         let url = listener.to_string();
         serve_until_shutdown(&[services.start_rest_proxy(listener)?], || {
             announce_ready(self.standalone.connection.output, url)
@@ -104,16 +112,43 @@ impl RestProxyArgs {
 
 impl ConsoleArgs {
     pub(crate) fn run(&self) -> Result<(), Failure> {
-        let mut settings = Properties::default();
-        self.options.apply(&mut settings)?;
+        self.standalone.log.init(LogLevels::default());
+        let (listener, clusters) = if self.clusters.is_empty() { self.one_cluster()? } else { self.named_clusters()? };
+        let url = listener.to_string();
+        serve_until_shutdown(&[start_console(listener, clusters)?], || {
+            announce_ready(self.standalone.connection.output, url)
+        })
+    }
+
+    fn one_cluster(&self) -> Result<(Listener, Vec<console::Cluster>), Failure> {
+        let StandaloneServiceArgs { http, connection, .. } = &self.standalone;
+        let mut settings = standalone_settings(&connection.load_client_config()?, &self.options)?;
         if let Some(url) = &self.sql_server {
             settings.set(SQL_SERVER_SETTING, url);
         }
-        let (services, listener) = self.standalone.launcher_and_listener(&self.listen, settings)?;
-        let url = listener.to_string();
-        serve_until_shutdown(&[services.start_console(listener)?], || {
-            announce_ready(self.standalone.connection.output, url)
-        })
+        let access = connection.service_access(http)?;
+        Ok((http.listen(&self.listen, &access)?, vec![console_cluster(&access, &settings)?]))
+    }
+
+    fn named_clusters(&self) -> Result<(Listener, Vec<console::Cluster>), Failure> {
+        let http = &self.standalone.http;
+        let (mut names, mut clusters, mut weakest) = (BTreeSet::new(), Vec::new(), None);
+        for option in &self.clusters {
+            if !names.insert(&option.name) {
+                return Err(Failure::msg(format!("--cluster {} is given twice; use different names", option.name)));
+            }
+            let (access, cluster) = option.load(&self.options, http)?;
+            clusters.push(cluster);
+            // The listener counts as authenticated only if every cluster requires a login.
+            if weakest.is_none() || access.logins.is_none() {
+                weakest = Some((&option.name, access));
+            }
+        }
+        let (name, access) = weakest.expect("there is at least one cluster");
+        match Listener::open(&self.listen, &http.listener_options(&access)?) {
+            Err(error @ ListenError::Unauthenticated(_)) => Err(Failure::msg(format!("--cluster {name}: {error}"))),
+            listener => Ok((listener?, clusters)),
+        }
     }
 }
 
@@ -123,13 +158,16 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
     let mut child = SupervisedProcess::attach_to_parent()?;
     let mut settings = Properties::default();
     child.launch_config.settings.iter().for_each(|(name, value)| settings.set(name, value));
-    let services =
-        ServiceLauncher { access: child.launch_config.access.clone(), auth_config: child.auth_config()?, settings };
+    let services = ServiceLauncher { access: child.launch_config.access.clone(), auth_config: child.auth_config()? };
     let mut take = |port| child.take_listener(port, child.limits());
     let running = [
         take(ServicePort::SchemaRegistry)?.map(|listener| services.schema_registry(listener)),
         take(ServicePort::RestProxy)?.map(|listener| services.start_rest_proxy(listener)),
-        take(ServicePort::Console)?.map(|listener| services.start_console(listener)),
+        take(ServicePort::Console)?.map(|listener| {
+            // The node's `auth_config` also connects the console to the audit log.
+            let cluster = console_cluster(&services.access, &settings)?;
+            start_console(listener, vec![console::Cluster { auth_config: services.auth_config.clone(), ..cluster }])
+        }),
     ];
     let running: Vec<RunningService> = running.into_iter().flatten().collect::<Result<_, _>>()?;
     serve_until_shutdown(&running, || {
@@ -138,12 +176,10 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
     })
 }
 
-/// Starts the HTTP services (schema registry, REST proxy and console), each on its own thread.
+/// Starts the schema registry and the REST proxy, each on its own thread.
 struct ServiceLauncher {
     access: ClusterAccess,
     auth_config: AuthConfig,
-    /// The `thalweg.*` configs of the services.
-    settings: Properties,
 }
 
 impl ServiceLauncher {
@@ -158,20 +194,16 @@ impl ServiceLauncher {
         let serve = |listener| rest_proxy::serve(listener, cluster, auth_config);
         RunningService::start("rest-proxy", listener, serve).map_err(Failure::msg)
     }
+}
 
-    fn start_console(&self, listener: Listener) -> Result<RunningService, Failure> {
-        let (cluster, auth_config) = (self.access.cluster()?, self.auth_config.clone());
-        let sql = ConsoleSqlExecutor::new(self.access.clone(), &self.settings);
-        let settings = read_console_settings(&|name| self.settings.get(name), &self.access)?;
-        let settings = console::Settings { sql: Some(Arc::new(sql)), ..settings };
-        let serve = |listener| {
-            // Lower the priority of the console's thread, because a record search can keep a core busy for minutes. On
-            // Linux, `nice` affects only the calling thread.
-            if let Err(error) = rustix::process::nice(5) {
-                tracing::debug!(%error, "failed to lower the console's priority");
-            }
-            console::serve(listener, cluster, auth_config, settings)
-        };
-        RunningService::start("console", listener, serve).map_err(Failure::msg)
-    }
+fn start_console(listener: Listener, clusters: Vec<console::Cluster>) -> Result<RunningService, Failure> {
+    let serve = |listener| {
+        // Lower the priority of the console's thread, because a record search can keep a core busy for minutes. On
+        // Linux, `nice` affects only the calling thread.
+        if let Err(error) = rustix::process::nice(5) {
+            tracing::debug!(%error, "failed to lower the console's priority");
+        }
+        console::serve(listener, clusters)
+    };
+    RunningService::start("console", listener, serve).map_err(Failure::msg)
 }

@@ -1,5 +1,7 @@
 // Client for the console's HTTP API.
 
+import { withPrefix } from "./cluster.js";
+
 export class ApiError extends Error {
   constructor(status, message) {
     super(message);
@@ -23,7 +25,7 @@ async function request(method, url, { body, signal } = {}) {
   const headers = method === "GET" ? {} : { "X-Thalweg-Console": "1", "Content-Type": "application/json" };
   let response;
   try {
-    response = await fetch(url, { method, headers, signal, body: body === undefined ? undefined : JSON.stringify(body) });
+    response = await fetch(withPrefix(url), { method, headers, signal, body: body === undefined ? undefined : JSON.stringify(body) });
   } catch (error) {
     if (error.name === "AbortError") throw error;
     throw new ApiError(0, "cannot reach the console server; check that it is running");

@@ -1,7 +1,8 @@
 // Modal dialogs. A page has at most one, which the layout renders.
 
+import { CLUSTER_NAME } from "./cluster.js";
 import { h } from "./dom.js";
-import { button, callout, field } from "./ui.js";
+import { button, callout, field, icon } from "./ui.js";
 
 /**
  * Opens a form in a dialog. `values` below is an object with the form's named fields.
@@ -48,6 +49,7 @@ export function openDialog(page, { title, action, danger, wide, fields, review, 
   const view = () => h("dialog", { class: wide && "wide-dialog", "data-key": title, "aria-labelledby": "dialog-title", onclose: close },
     h("form", { onsubmit: onSubmit, oninput: (event) => set({ values: readValues(event.currentTarget) }) },
       h("h2", { id: "dialog-title" }, title),
+      CLUSTER_NAME && h("p.dialog-cluster", null, icon("Server"), " Cluster ", h("strong", null, CLUSTER_NAME)),
       // The fields stay in the form during the review, so that they keep their values.
       h("div.fields", { hidden: Boolean(state.effect) }, fields?.(state.values)),
       h("div.fields", null,

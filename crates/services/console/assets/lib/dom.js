@@ -1,6 +1,8 @@
 // DOM helpers. A view is a function that builds all of its elements from scratch, and `morph` applies only the
 // differences to the page. This preserves focus, scroll position and partially typed input.
 
+import { withPrefix } from "./cluster.js";
+
 const SVG = "http://www.w3.org/2000/svg";
 const HANDLERS = ["onclick", "oninput", "onchange", "onsubmit", "onscroll", "onkeydown", "onclose"];
 const FIELDS = ["INPUT", "SELECT", "TEXTAREA"];
@@ -13,6 +15,7 @@ function fill(element, properties, children) {
     if (value === null || value === undefined || value === false || name === "value") continue;
     if (name.startsWith("on") || name === "checked" || name === "props") element[name] = value;
     else if (name === "style") for (const [key, item] of Object.entries(value)) element.style.setProperty(key, item);
+    else if (name === "href") element.setAttribute(name, withPrefix(value));
     else element.setAttribute(name, value === true ? "" : value);
   }
   add(element, children);

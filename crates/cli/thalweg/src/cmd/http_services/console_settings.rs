@@ -4,7 +4,7 @@ use auth::{Mechanism, Secret};
 use clap::Args;
 use cli_common::output::Failure;
 use config::Properties;
-use console::{MaskingRules, OidcConfig, Settings};
+use console::{ConnectWorkers, MaskingRules, OidcConfig, Settings};
 use network::{TlsClient, TlsSettings};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -37,6 +37,15 @@ pub(crate) struct ConsoleOptions {
     /// The console's public URL if a proxy is in front of it, such as https://kafka.example
     #[arg(long, value_name = "URL")]
     console_url: Option<String>,
+    /// The REST URLs of the Kafka Connect workers to manage in the console, comma-separated, such as http://connect:8083
+    #[arg(long, value_name = "URL")]
+    console_connect: Option<String>,
+    /// A file with USER:PASSWORD for basic authentication to Kafka Connect
+    #[arg(long, value_name = "FILE", requires = "console_connect")]
+    console_connect_credentials: Option<PathBuf>,
+    /// A PEM file with the CA of the Connect workers' certificates [default: the system's CAs]
+    #[arg(long, value_name = "FILE", requires = "console_connect")]
+    console_connect_ca: Option<String>,
 }
 
 fn parse_mask_rule(text: &str) -> Result<String, String> {
@@ -52,7 +61,7 @@ impl ConsoleOptions {
     pub(crate) fn apply(&self, properties: &mut Properties) -> Result<(), Failure> {
         let read_secret = |path: &PathBuf| match std::fs::read_to_string(path) {
             Ok(secret) => Ok(secret.trim().to_owned()),
-            Err(error) => Err(Failure::msg(format_args!("--console-oidc-secret {}: {error}", path.display()))),
+            Err(error) => Err(Failure::msg(format_args!("cannot read the secret in {}: {error}", path.display()))),
         };
         let configured = config::list_items(properties.get("thalweg.console.hide").unwrap_or_default());
         let hidden: Vec<&str> = configured.chain(self.console_hide.iter().map(String::as_str)).collect();
@@ -65,6 +74,9 @@ impl ConsoleOptions {
             ("oidc.scope", self.console_oidc_scope.clone()),
             ("oidc.ca.file", self.console_oidc_ca.clone()),
             ("url", self.console_url.clone()),
+            ("connect.urls", self.console_connect.clone()),
+            ("connect.basic.auth.user.info", self.console_connect_credentials.as_ref().map(read_secret).transpose()?),
+            ("connect.ca.file", self.console_connect_ca.clone()),
         ] {
             if let Some(value) = value {
                 properties.set(format!("thalweg.console.{name}"), value);
@@ -92,19 +104,37 @@ pub(crate) fn read_console_settings<'c>(
                 client: client.to_owned(),
                 client_secret: Secret::new(value("oidc.client.secret").unwrap_or_default()),
                 scope: value("oidc.scope").unwrap_or_default().to_owned(),
-                tls: Arc::new(oauth_provider_tls(value("oidc.ca.file"))?),
+                tls: Arc::new(tls_client(value("oidc.ca.file"), "thalweg.console.oidc.ca.file")?),
             }))
         }
         _ => return Err(Failure::msg("set both thalweg.console.oidc.issuer and thalweg.console.oidc.client.id")),
     };
+    let read_only = value("read.only").unwrap_or("false").trim().to_ascii_lowercase();
     Ok(Settings {
-        is_read_only: value("read.only").is_some_and(|value| value.eq_ignore_ascii_case("true")),
+        is_read_only: read_only.parse().map_err(|_| Failure::msg("thalweg.console.read.only must be true or false"))?,
         masks,
         audit_log_path: config("thalweg.audit.log").filter(|path| !path.is_empty()).map(PathBuf::from),
         sql: None,
         oidc,
         url: value("url").map(str::to_owned),
+        connect: read_connect_workers(&value)?.map(Arc::new),
+        cluster_name: None,
     })
+}
+
+/// Reads `thalweg.console.connect.*`. `value` looks up a config by the part of its name after `thalweg.console.`.
+fn read_connect_workers<'c>(value: &dyn Fn(&str) -> Option<&'c str>) -> Result<Option<ConnectWorkers>, Failure> {
+    let urls: Vec<&str> = config::list_items(value("connect.urls").unwrap_or_default()).collect();
+    let (user_info, ca_file) = (value("connect.basic.auth.user.info"), value("connect.ca.file"));
+    if urls.is_empty() && user_info.is_none() && ca_file.is_none() {
+        return Ok(None);
+    }
+    let needs_tls = ca_file.is_some() || urls.iter().any(|url| url.starts_with("https://"));
+    let tls = needs_tls.then(|| tls_client(ca_file, "thalweg.console.connect.ca.file")).transpose()?;
+    let workers = ConnectWorkers::new(&urls, user_info, tls);
+    workers
+        .map(Some)
+        .map_err(|reason| Failure::msg(format!("--console-connect (thalweg.console.connect.urls): {reason}")))
 }
 
 fn require_oauth(access: &ClusterAccess) -> Result<(), Failure> {
@@ -119,14 +149,13 @@ fn require_oauth(access: &ClusterAccess) -> Result<(), Failure> {
     ))
 }
 
-fn oauth_provider_tls(ca_file: Option<&str>) -> Result<TlsClient, Failure> {
+/// Creates a TLS client that trusts the CA in `ca_file`. Errors name that file as `config_name`.
+fn tls_client(ca_file: Option<&str>, config_name: &str) -> Result<TlsClient, Failure> {
     let trust_store = |name: &str| match name {
         "ssl.truststore.type" => ca_file.map(|_| "PEM".to_owned()),
         "ssl.truststore.location" => ca_file.map(str::to_owned),
         _ => None,
     };
     let tls = TlsSettings::from_configs(&trust_store).and_then(TlsClient::new);
-    tls.map_err(|error| {
-        Failure::msg(error.to_string().replace("ssl.truststore.location", "thalweg.console.oidc.ca.file"))
-    })
+    tls.map_err(|error| Failure::msg(error.to_string().replace("ssl.truststore.location", config_name)))
 }
