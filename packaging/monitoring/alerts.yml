@@ -130,6 +130,13 @@ groups:
         annotations:
           summary: "Group {{ $labels.consumergroup }} is stalled on {{ $labels.topic }} (lag: {{ $value }} records)"
           description: "`thalweg group describe GROUP --why` shows the stalled partitions and their consumers."
+      - alert: ThalwegGroupFarBehind
+        expr: max by (group, topic) (thalweg_group_lag_seconds) > 3600
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind on {{ $labels.topic }}"
+          description: "`thalweg group lag GROUP` shows whether the group is slow, stalled, abandoned or catching up."
       - alert: ThalwegSlowDisk
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(thalweg_commit_seconds_bucket[5m]))) > 0.5
         for: 10m

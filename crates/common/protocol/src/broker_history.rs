@@ -99,28 +99,3 @@ fn read_array<T, const WIDTH: usize, const LEN: usize>(
     let (numbers, _) = reader.take(WIDTH * LEN).ok()?.as_chunks::<WIDTH>();
     Some(std::array::from_fn(|index| from_bytes(numbers[index])))
 }
-
-#[cfg(test)]
-mod tests {
-    use super::{BrokerHistory, BrokerSample};
-
-    #[test]
-    fn history_round_trips_and_truncation_is_detected() {
-        let sample = BrokerSample {
-            at_ms: 1,
-            bytes_in: 2,
-            bytes_out: 3,
-            records_in: 4,
-            records_out: 5,
-            lag_records: 6,
-            disk_used_ppm: 7,
-            brokers_online: 8,
-            produce_latency: [9; _],
-            fetch_latency: [10; _],
-        };
-        let history = BrokerHistory { step_ms: 5_000, latency_bounds_us: [11; _], samples: vec![sample; 2] };
-        let bytes = history.encode();
-        assert_eq!(BrokerHistory::decode(&bytes), Some(history));
-        assert_eq!(BrokerHistory::decode(&bytes[..bytes.len() - 1]), None);
-    }
-}

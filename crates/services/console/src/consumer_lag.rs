@@ -5,8 +5,8 @@
 //! as the exact lag that some group coordinators report.
 
 use crate::response::HttpError;
-use crate::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, UserContext};
-use client::{GroupLag, Isolation, ListedGroup, NextRecord, TopicPartition};
+use crate::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, UserContext, produce};
+use client::{DescribeGroupOptions, GroupDescription, GroupLag, Isolation, ListedGroup, NextRecord, TopicPartition};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -68,7 +68,8 @@ async fn compute_summaries(ctx: &UserContext, groups: &[&ListedGroup]) -> Result
         committed.insert(&group.id, offsets.into_iter().map(|(tp, one)| (tp, one.offset)).collect());
     }
     let partitions: BTreeSet<&TopicPartition> = committed.values().flat_map(BTreeMap::keys).collect();
-    let metadata = ctx.client.metadata();
+    let topics: BTreeSet<&str> = partitions.iter().map(|tp| tp.0.as_str()).collect();
+    let metadata = ctx.client.refresh_topics(&Vec::from_iter(topics)).await?;
     let is_led = |tp: &&&TopicPartition| metadata.partition(&tp.0, tp.1).is_some_and(|one| one.leader >= 0);
     let led: Vec<(&str, i32)> = partitions.iter().filter(is_led).map(|tp| (tp.0.as_str(), tp.1)).collect();
     let starts = ctx.client.list_offsets(&led, EARLIEST_TIMESTAMP, Isolation::ReadCommitted).await?;
@@ -102,9 +103,36 @@ async fn compute_summaries(ctx: &UserContext, groups: &[&ListedGroup]) -> Result
     Ok(groups.iter().map(entry).collect())
 }
 
+/// Describes a group and returns its current lag. `options` selects the lag history, as in
+/// [`DescribeGroupOptions::lag`]. With null, neither lag history nor rebalance history is requested.
+pub(crate) async fn describe_with_lag(
+    ctx: &UserContext,
+    group: &str,
+    options: &Value,
+) -> Result<(GroupDescription, Value), HttpError> {
+    let extras = DescribeGroupOptions { rebalance_history: !options.is_null(), lag: Some(options.to_string()) };
+    let found = ctx.admin.describe_group_with(group, &extras).await?;
+    let lag = match &found.lag {
+        Some(counted) => parse_coordinator_json(counted)?,
+        None => lag_by_partition(ctx, group, &partition_owners(&found), produce::now_ms()).await?,
+    };
+    Ok((found, lag))
+}
+
+/// Maps each partition to the member that it is assigned to.
+fn partition_owners(group: &GroupDescription) -> BTreeMap<TopicPartition, String> {
+    let mut owners = BTreeMap::new();
+    for member in &group.members {
+        for (topic, partitions) in member.assignment.iter().flatten() {
+            owners.extend(partitions.iter().map(|partition| ((topic.clone(), *partition), member.id.clone())));
+        }
+    }
+    owners
+}
+
 /// Returns a group's lag per partition, including partitions without a committed offset. `members` maps partitions to
 /// their assigned members.
-pub(crate) async fn lag_by_partition(
+async fn lag_by_partition(
     ctx: &UserContext,
     group: &str,
     members: &BTreeMap<TopicPartition, String>,
@@ -132,7 +160,11 @@ fn partition_lag_json(
     now_ms: i64,
 ) -> Value {
     let is_known = entry.log_end >= 0;
-    let found = is_known.then(|| compute_lag(entry.committed.unwrap_or(0), entry.log_start, entry.log_end));
+    let mut found = is_known.then(|| compute_lag(entry.committed.unwrap_or(0), entry.log_start, entry.log_end));
+    // A fetch from the committed offset found no record, so the remaining offsets are transaction markers or gaps.
+    if let (Some(lag), Some(_), NextRecord::CaughtUp) = (&mut found, entry.committed, entry.next) {
+        lag.records = 0;
+    }
     let state = match entry.committed {
         _ if !is_known => "unreachable",
         None => "nothing_committed",
@@ -162,7 +194,18 @@ pub(crate) fn parse_coordinator_json(json: &str) -> Result<Value, HttpError> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Lag, compute_lag, lag_summary};
+    use super::{GroupLag, Lag, NextRecord, compute_lag, lag_summary, partition_lag_json};
+
+    #[test]
+    fn transaction_marker_at_the_log_end_is_not_lag() {
+        let records = |committed, next| {
+            let lag = GroupLag { committed, log_start: 0, log_end: 11, next };
+            partition_lag_json(&("t".to_owned(), 0), &lag, None, 0)["records"].clone()
+        };
+        assert_eq!(records(Some(10), NextRecord::CaughtUp), 0);
+        assert_eq!(records(Some(9), NextRecord::Available { offset: 9, timestamp_ms: 0 }), 2);
+        assert_eq!(records(None, NextRecord::CaughtUp), 11);
+    }
 
     #[test]
     fn malformed_lag_json_from_coordinator_returns_an_error() {

@@ -3,16 +3,16 @@
 use crate::consumer_lag::parse_coordinator_json;
 use crate::query::Query;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
-use crate::{UserContext, consumer_lag, produce};
-use client::{DescribeGroupOptions, GroupDescription, ListedGroup, TopicPartition};
+use crate::{UserContext, consumer_lag};
+use client::{GroupDescription, ListedGroup};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 
 pub(crate) async fn list_groups(ctx: &UserContext) -> HandlerResult {
     let groups = consumer_lag::list_groups_with_lag(ctx).await?;
     let group = |(group, lag): &(ListedGroup, Option<Value>)| {
         json!({
             "id": group.id, "type": group.group_type, "state": group.state, "protocol": group.protocol_type, "lag": lag,
+            "is_internal": crate::group_list::is_internal_group(group),
         })
     };
     Ok(ok_json_response(&json!({"groups": groups.iter().map(group).collect::<Vec<_>>()})))
@@ -20,12 +20,7 @@ pub(crate) async fn list_groups(ctx: &UserContext) -> HandlerResult {
 
 pub(crate) async fn get_group(ctx: &UserContext, group: &str, query: &Query) -> HandlerResult {
     let options = json!({"since_ms": query.get_parsed::<u64>("since")?.unwrap_or(0), "topic": query.get("topic")});
-    let extras = DescribeGroupOptions { rebalance_history: true, lag: Some(options.to_string()) };
-    let found = ctx.admin.describe_group_with(group, &extras).await?;
-    let lag = match &found.lag {
-        Some(counted) => parse_coordinator_json(counted)?,
-        None => consumer_lag::lag_by_partition(ctx, group, &partition_owners(&found), produce::now_ms()).await?,
-    };
+    let (found, lag) = consumer_lag::describe_with_lag(ctx, group, &options).await?;
     let member = |member: &client::GroupMember| {
         json!({
             "id": member.id, "instance": member.instance_id, "client": member.client_id,
@@ -42,17 +37,6 @@ pub(crate) async fn get_group(ctx: &UserContext, group: &str, query: &Query) -> 
         "lag": lag,
         "rebalances": rebalance_history(&found)?,
     })))
-}
-
-/// Maps each partition to the member that it is assigned to.
-fn partition_owners(group: &GroupDescription) -> BTreeMap<TopicPartition, String> {
-    let mut owners = BTreeMap::new();
-    for member in &group.members {
-        for (topic, partitions) in member.assignment.iter().flatten() {
-            owners.extend(partitions.iter().map(|partition| ((topic.clone(), *partition), member.id.clone())));
-        }
-    }
-    owners
 }
 
 /// Returns the recent rebalances, newest first, or null if the coordinator keeps no history, as in Apache Kafka.

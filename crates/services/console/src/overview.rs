@@ -1,15 +1,40 @@
-//! The overview page, which shows the size of the cluster and any problems that need attention, each with a suggested
-//! action.
+//! The overview page: problems that need attention, each with a suggested action, the brokers, the groups with the most
+//! lag, and the history of the cluster's traffic.
 
-use crate::response::{HandlerResult, ok_json_response};
-use crate::{UserContext, cluster, consumer_lag};
-use client::{ClusterHealth, Error, HealthFinding, HealthSeverity};
+pub(crate) mod groups;
+mod history;
+
+use crate::query::Query;
+use crate::response::{HandlerResult, HttpError, ok_json_response};
+use crate::{LATEST_TIMESTAMP, UserContext, cluster, produce};
+use client::{
+    BrokerNode, BrokerStatus, ClusterHealth, Error, HealthFinding, HealthSeverity, Isolation, LogDirDescription,
+};
+use futures_util::future::join_all;
 use serde_json::{Value, json};
+use std::time::Duration;
 
-/// The overview reports a disk when the fraction of its space that is free drops below this ratio.
-const MIN_FREE_DISK_RATIO: f64 = 0.1;
+/// The overview reports a disk when the fraction of its space that is used exceeds this ratio.
+const MAX_USED_DISK_RATIO: f64 = 0.9;
+const DEFAULT_PERIOD_MS: i64 = 900_000;
+const MAX_PERIOD_MS: i64 = 86_400_000;
+/// How long to wait for one broker, so that an unresponsive broker does not hold up the page.
+const BROKER_TIMEOUT: Duration = Duration::from_secs(4);
 
-pub(crate) async fn get_overview(ctx: &UserContext) -> HandlerResult {
+/// What a broker has reported.
+struct BrokerReport {
+    node: BrokerNode,
+    /// `None` if the broker is fenced or did not respond.
+    status: Option<BrokerStatus>,
+    /// `None` also if the user may not describe the cluster.
+    log_dirs: Option<Vec<LogDirDescription>>,
+}
+
+pub(crate) async fn get_overview(ctx: &UserContext, query: &Query) -> HandlerResult {
+    let period_ms = query.get_parsed("since")?.unwrap_or(DEFAULT_PERIOD_MS);
+    if !(0..=MAX_PERIOD_MS).contains(&period_ms) {
+        return Err(HttpError::bad_request(format!("`since` must be between 0 and {MAX_PERIOD_MS} ms")));
+    }
     let health = ctx.admin.check_health().await;
     if let Err(error) = &health
         && error.is_retriable()
@@ -18,20 +43,68 @@ pub(crate) async fn get_overview(ctx: &UserContext) -> HandlerResult {
         // for its timeout.
         return Err(error.clone().into());
     }
-    let mut notices = match &health {
-        Ok(health) => health_notices(health),
-        Err(_) => Vec::new(),
+    let nodes = ctx.admin.describe_cluster().await?.brokers.into_iter();
+    let brokers = join_all(nodes.map(|(node, is_fenced)| query_broker(ctx, node, is_fenced, period_ms))).await;
+    let mut notices = health.as_ref().map(health_notices).unwrap_or_default();
+    notices.extend(brokers.iter().flat_map(disk_notices));
+    // A failed coordinator must not hide the cluster's other problems.
+    let (group_notices, groups) = groups::notices_and_summary(ctx)
+        .await
+        .unwrap_or_else(|error| (Vec::new(), json!({"error_message": error.message()})));
+    notices.extend(group_notices);
+    notices.sort_by_key(|notice| notice["severity"] != "error");
+    let histories: Vec<_> = brokers.iter().filter_map(|broker| broker.status.as_ref()?.history.as_ref()).collect();
+    let history = history::merge(&histories, period_ms);
+    let end_offsets = match history {
+        Some(_) => Value::Null,
+        None => cluster::value_or_error_json(sum_end_offsets(ctx).await),
     };
-    let (of_disks, disk_used) = disk_notices(ctx).await?;
-    notices.extend(of_disks);
-    let groups = consumer_lag::list_groups_with_lag(ctx).await?;
-    notices
-        .extend(groups.iter().filter_map(|(group, lag)| consumer_group_notice(&group.id, &group.state, lag.as_ref()?)));
-    let sizes =
-        health.map(|found| json!({"brokers": found.brokers, "topics": found.topics, "partitions": found.partitions}));
-    Ok(ok_json_response(
-        &json!({"notes": notices, "sizes": cluster::value_or_error_json(sizes), "groups": groups.len(), "disk_used": disk_used}),
-    ))
+    let sizes = health.map(|found| json!({"topics": found.topics, "partitions": found.partitions}));
+    Ok(ok_json_response(&json!({
+        "notes": notices, "sizes": cluster::value_or_error_json(sizes), "groups": groups,
+        "brokers": brokers.iter().map(broker_json).collect::<Value>(), "history": history, "end_offsets": end_offsets,
+        "at_ms": produce::now_ms(),
+    })))
+}
+
+async fn query_broker(ctx: &UserContext, node: BrokerNode, is_fenced: bool, period_ms: i64) -> BrokerReport {
+    let mut report = BrokerReport { node, status: None, log_dirs: None };
+    if !is_fenced {
+        // The page shows what is missing, and the health check reports why a broker is unreachable.
+        let query = async {
+            report.status = ctx.admin.broker_status(report.node.id, period_ms).await.ok();
+            if report.status.is_some() {
+                report.log_dirs = ctx.admin.describe_log_dirs(report.node.id).await.ok();
+            }
+        };
+        tokio::time::timeout(BROKER_TIMEOUT, query).await.ok();
+    }
+    report
+}
+
+fn broker_json(BrokerReport { node, status, log_dirs }: &BrokerReport) -> Value {
+    let replicas = || log_dirs.as_ref().map(|dirs| dirs.iter().flat_map(|dir| &dir.replicas));
+    json!({
+        "id": node.id, "address": node.address(), "rack": node.rack, "is_online": status.is_some(),
+        "version": status.as_ref().and_then(|status| status.version.as_ref()),
+        "has_history": status.as_ref().is_some_and(|status| status.history.is_some()),
+        "replicas": replicas().map(Iterator::count),
+        "bytes": replicas().map(|replicas| replicas.map(|replica| replica.size_bytes).sum::<i64>()),
+        "disk_used": log_dirs.iter().flatten().filter_map(used_ratio).reduce(f64::max),
+    })
+}
+
+/// Returns the sum of the end offsets of the online partitions, and their number. The page derives the rate of incoming
+/// records from successive sums if the brokers keep no history.
+async fn sum_end_offsets(ctx: &UserContext) -> Result<Value, Error> {
+    let topics = ctx.admin.list_topics().await?;
+    let mut online = Vec::new();
+    for topic in topics.iter().filter(|topic| !topic.name.starts_with("__")) {
+        let led = topic.partitions.iter().filter(|partition| partition.leader >= 0);
+        online.extend(led.map(|partition| (topic.name.as_str(), partition.partition)));
+    }
+    let ends = ctx.client.list_offsets(&online, LATEST_TIMESTAMP, Isolation::ReadUncommitted).await?;
+    Ok(json!({"sum": ends.values().map(|end| *end as f64).sum::<f64>(), "partitions": ends.len()}))
 }
 
 fn notice_json(weight: &str, subject: &str, text: String, next: String, page: String) -> Value {
@@ -47,64 +120,23 @@ fn health_notices(health: &ClusterHealth) -> Vec<Value> {
     HealthFinding::group(&health.problems).iter().take(cluster::MAX_LISTED_FINDINGS).map(notice).collect()
 }
 
-/// Returns notices for disks that need attention, and the used fraction of the fullest disk, from 0 to 1.
-async fn disk_notices(ctx: &UserContext) -> Result<(Vec<Value>, Option<f64>), Error> {
-    let (mut notices, mut fullest) = (Vec::new(), None);
-    let brokers: Vec<i32> = ctx.client.metadata().brokers.keys().copied().collect();
-    for broker in brokers {
-        // Ignore errors here, because the health check already reports unreachable brokers.
-        for dir in ctx.admin.describe_log_dirs(broker).await.unwrap_or_default() {
-            let subject = format!("broker {broker}");
-            let page = "/cluster".to_owned();
-            if dir.total_bytes > 0 {
-                let used = 1.0 - dir.usable_bytes.max(0) as f64 / dir.total_bytes as f64;
-                fullest = Some(fullest.map_or(used, |fullest: f64| fullest.max(used)));
-            }
-            if let Some(error) = &dir.error {
-                let text = format!("has an offline log dir {}: {error}", dir.path);
-                notices.push(notice_json(
-                    "error",
-                    &subject,
-                    text,
-                    "check the disk, then restart the broker".to_owned(),
-                    page,
-                ));
-            } else if dir.total_bytes > 0 && (dir.usable_bytes as f64) < dir.total_bytes as f64 * MIN_FREE_DISK_RATIO {
-                let percent = dir.usable_bytes.max(0).saturating_mul(100) / dir.total_bytes;
-                let text = format!("has {percent}% free disk space for {}", dir.path);
-                let next = "delete topics, shorten their retention, or add a disk".to_owned();
-                notices.push(notice_json("warning", &subject, text, next, page));
-            }
-        }
-    }
-    Ok((notices, fullest))
+/// Returns the used fraction of a log directory's disk, from 0 to 1, if the broker reports it.
+fn used_ratio(dir: &LogDirDescription) -> Option<f64> {
+    (dir.total_bytes > 0).then(|| 1.0 - dir.usable_bytes.max(0) as f64 / dir.total_bytes as f64)
 }
 
-/// Returns a notice if a group needs attention: it has lag and no members, or its lag is growing.
-fn consumer_group_notice(group: &str, state: &str, lag: &Value) -> Option<Value> {
-    let records = lag["records"].as_i64().filter(|records| *records > 0)?;
-    let page = format!("/groups/{group}");
-    let count_text = if lag["is_upper_bound"] == true {
-        format!("up to {}", format_thousands(records))
-    } else {
-        format_thousands(records)
-    };
-    if state.eq_ignore_ascii_case("empty") {
-        let text = format!("has a lag of {count_text} records and no members");
-        return Some(notice_json(
-            "warning",
-            group,
-            text,
-            "start its application, or delete the group if it is no longer needed".to_owned(),
-            page,
-        ));
-    }
-    (lag["trend"]["state"] == "falling_behind").then(|| {
-        let text = format!(
-            "has a lag of {count_text} records and {}",
-            lag["trend"]["text"].as_str().unwrap_or("is falling behind")
-        );
-        notice_json("warning", group, text, "check which partition and member have the most lag".to_owned(), page)
+/// Returns notices for a broker's disks that are offline or nearly full.
+fn disk_notices(broker: &BrokerReport) -> impl Iterator<Item = Value> {
+    broker.log_dirs.iter().flatten().filter_map(|dir| {
+        let (severity, text, next) = if let Some(error) = &dir.error {
+            let text = format!("has an offline log dir {}: {error}", dir.path);
+            ("error", text, "check the disk, then restart the broker")
+        } else {
+            let used = used_ratio(dir).filter(|used| *used > MAX_USED_DISK_RATIO)?;
+            let text = format!("has {}% free disk space for {}", ((1.0 - used) * 100.0).floor(), dir.path);
+            ("warning", text, "delete topics, shorten their retention, or add a disk")
+        };
+        Some(notice_json(severity, &format!("broker {}", broker.node.id), text, next.to_owned(), "/cluster".to_owned()))
     })
 }
 
@@ -119,9 +151,8 @@ fn format_thousands(number: i64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{consumer_group_notice, format_thousands, health_notices};
+    use super::{format_thousands, health_notices};
     use client::{ClusterHealth, HealthProblem, HealthSeverity};
-    use serde_json::json;
 
     #[test]
     fn partitions_with_the_same_cause_share_one_notice() {
@@ -146,20 +177,5 @@ mod tests {
             [7, 123, 1_234, 123_456, 1_234_567].map(format_thousands),
             ["7", "123", "1,234", "123,456", "1,234,567"]
         );
-    }
-
-    #[test]
-    fn lagging_group_is_reported_if_empty_or_falling_behind() {
-        let lag = |records, trend| json!({"records": records, "is_upper_bound": false, "trend": {"state": trend, "text": "is falling behind by 3 s per minute"}});
-        assert_eq!(consumer_group_notice("g", "Empty", &lag(0, "caught_up")), None);
-        assert_eq!(consumer_group_notice("g", "Stable", &lag(5, "keeping_up")), None);
-        assert!(
-            consumer_group_notice("g", "Empty", &lag(5, "steady")).expect("should report")["text"]
-                .as_str()
-                .expect("text")
-                .contains("no member")
-        );
-        let notice = consumer_group_notice("g", "Stable", &lag(5, "falling_behind")).expect("should report");
-        assert_eq!(notice["text"], "has a lag of 5 records and is falling behind by 3 s per minute");
     }
 }

@@ -7,8 +7,7 @@ const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", arg
 const page = await browser.newPage();
 for (const group of groups) {
   await page.goto(`${base}/groups/${group}`);
-  const summary = await page.locator(".lag-summary .large").innerText();
-  const records = summary === "No lag: the group is caught up." ? "0" : /^Lag: (?:at most )?([\d,]+) records?[;.]/.exec(summary)?.[1].replaceAll(",", "");
-  console.log(`${group} ${records ?? summary}`);
+  const lag = await page.locator(".stat", { has: page.getByText("Lag", { exact: true }) }).locator("strong").innerText();
+  console.log(`${group} ${lag.replace(/[≤ ,]/g, "")}`);
 }
 await browser.close();

@@ -64,9 +64,29 @@ impl SampleHistory {
 
 #[cfg(test)]
 mod tests {
-    use super::{BrokerSample, SampleHistory};
+    use super::{BrokerHistory, BrokerSample, SampleHistory};
 
     const DAY_MS: i64 = 86_400_000;
+
+    #[test]
+    fn history_round_trips_and_truncation_is_detected() {
+        let sample = BrokerSample {
+            at_ms: 1,
+            bytes_in: 2,
+            bytes_out: 3,
+            records_in: 4,
+            records_out: 5,
+            lag_records: 6,
+            disk_used_ppm: 7,
+            brokers_online: 8,
+            produce_latency: [9; _],
+            fetch_latency: [10; _],
+        };
+        let history = BrokerHistory { step_ms: 5_000, latency_bounds_us: [11; _], samples: vec![sample; 2] };
+        let bytes = history.encode();
+        assert_eq!(BrokerHistory::decode(&bytes), Some(history));
+        assert_eq!(BrokerHistory::decode(&bytes[..bytes.len() - 1]), None);
+    }
 
     #[test]
     fn history_is_bounded_and_coarse_samples_show_a_short_outage() {

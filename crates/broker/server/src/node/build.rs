@@ -127,9 +127,8 @@ fn assemble_node(
     let replicas = ReplicaFetcherManager::new(config, Arc::clone(&peers.replicas));
     let coordinators = CoordinatorParts::new(config, clock, &partitions, &metrics, rng);
     let policies = MetadataDerivedSettings::new(config, clock, &peers, &replicas, &authentication).map_err(invalid)?;
-    let subscriber =
-        new_metadata_subscriber(config, environment, &partitions, &replicas, &coordinators, policies.clone());
-    let quorum = MetadataQuorum::new(loaded, quorum_dependencies(config, &dirs, clock, &peers, &metrics), subscriber);
+    let updater = new_metadata_subscriber(config, environment, &partitions, &replicas, &coordinators, policies.clone());
+    let quorum = MetadataQuorum::new(loaded, quorum_dependencies(config, &dirs, clock, &peers, &metrics), updater);
     let is_cluster = !quorum.is_sole_voter();
     let controller = build_controller_link(&quorum, clock, &partitions, &peers);
     let (incarnation, memory) = (controller::new_incarnation_id(rng), RequestMemory::new(config.request_memory_bytes));

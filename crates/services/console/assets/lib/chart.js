@@ -94,13 +94,13 @@ class TimeChart extends HTMLElement {
       width: this.clientWidth,
       height: HEIGHT,
       ms: 1,
-      padding: [8, 18, 0, 0],
+      padding: [8, 26, 0, 0],
       legend: { show: false },
       cursor: { y: false, drag: { x: false } },
       scales: { y: { range: (_plot, _min, max) => [0, this.#props.max ?? (max > 0 ? max * 1.1 : 1)] } },
       series: [{}, ...this.#props.series.map(line)],
       axes: [
-        { ...axis, size: 26, space: 80, grid: { show: false }, values: (_plot, ticks, _axis, _space, step) => ticks.map((tick) => tickLabel(tick, step)) },
+        { ...axis, size: 26, space: 62, grid: { show: false }, values: (_plot, ticks, _axis, _space, step) => ticks.map((tick) => tickLabel(tick, step)) },
         {
           ...axis,
           space: 32,

@@ -1,0 +1,33 @@
+// Status badges of consumer groups.
+
+import { badge } from "./ui.js";
+
+/** The label and tone for each `lag.trend.state`. */
+const TRENDS = {
+  caught_up: ["Caught up", "good"],
+  keeping_up: ["Keeping up", "good"],
+  catching_up: ["Catching up", "info"],
+  steady: ["Steady lag"],
+  falling_behind: ["Slow", "warn"],
+  stalled: ["Stalled", "bad"],
+  abandoned: ["Abandoned", "warn"],
+};
+
+/** The time lag from which a group needs attention whatever its trend, as in src/overview/groups.rs. */
+export const FAR_BEHIND_SECONDS = 300;
+
+/** Renders how a group copes with its lag, or nothing if that is unknown. */
+export function lagBadge(lag) {
+  if (!lag) return null;
+  const state = lag.records === 0 ? "caught_up" : lag.trend?.state;
+  const title = lag.trend && `The group ${lag.trend.text}`;
+  const [label, tone] = TRENDS[state] ?? [];
+  if (!tone && lag.seconds >= FAR_BEHIND_SECONDS) return badge("Far behind", "warn", title);
+  return label ? badge(label, tone, title) : null;
+}
+
+/** Renders a group's state, such as Stable. */
+export function stateBadge(state) {
+  if (state === "Stable") return badge(state, "good");
+  return state && badge(state, ["Empty", "Dead"].includes(state) ? null : "info");
+}
