@@ -67,6 +67,8 @@ async function users() {
   await fill({ Name: "billing" });
   await click("Create");
   const password = await page.getByLabel("Generated password").inputValue();
+  await row("billing").waitFor();
+  ensure(await dialog.evaluate((node) => node.matches(":modal")), "the dialog stopped being modal when the list loaded");
   await check("the generated password");
   await click("Done");
   await awaitLogin("billing", password, true);
@@ -91,7 +93,7 @@ async function acls() {
   await fill({ Principal: "billing", Topic: "orders.", "Topic match": "PREFIXED", Group: "billing" });
   await check("the ACL form");
   await click("Review");
-  await waitForText("This adds the first ACL for topics that start with orders., group billing");
+  await waitForText('This adds the first ACL for topics that start with "orders.", group "billing"');
   await check("the ACL review");
   await confirm("Create", "Created 2 ACLs.");
   await click("Create ACL");
@@ -117,7 +119,7 @@ async function acls() {
   await row("Describe configs").waitFor();
   await check("security-acls");
   await clickInRow("Delete ACL", "Group");
-  await waitForText("This removes the last ACL for group billing");
+  await waitForText('This removes the last ACL for group "billing"');
   await confirm("Delete", "Deleted the ACL.");
   await page.getByLabel("Filter by principal").selectOption("User:billing");
   await waitForText(/^1 ACL$/);
@@ -262,4 +264,13 @@ async function auditLog() {
   await row("User:alice", "Denied", "ALTER CLUSTER").waitFor();
 }
 
-await run(users, acls, quotas, deleteUsers, transactions, restrictedAccess, auditLog);
+async function ownUser() {
+  await logIn(`${base}/access`, "admin", "adm");
+  await click("Create user");
+  await fill({ Name: "admin", Password: "adm" });
+  await confirm("Create", "Created user admin.");
+  await clickInRow("Delete user", "admin");
+  await waitForText("This is your own user");
+}
+
+await run(users, acls, quotas, deleteUsers, transactions, restrictedAccess, auditLog, ownUser);

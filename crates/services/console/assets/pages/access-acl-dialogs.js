@@ -71,7 +71,7 @@ function formFields(data, initial, current, original) {
     h("div.field-row", null,
       field("Principal", h("input", { name: "principal", value: initial.principal, required: true, autofocus: true, list: "users", autocomplete: "off" }),
         "A user name, or * for all users"),
-      field("Host", h("input", { name: "host", value: initial.host, required: true }), "An IP address, a CIDR range, or * for any"),
+      field("Host", h("input", { name: "host", value: initial.host, required: true }), "IP address, CIDR range, or *"),
       field("Permission", select([["ALLOW", "Allow"], ["DENY", "Deny"]], { name: "permission", value: initial.permission }))),
     h("datalist", { id: "users" }, itemsOf(data.users).map(({ name }) => h("option", null, name))),
     !original && field("Role", select([...roles, [CUSTOM, "Custom: choose the operations"]], { name: "role", value: initial.role })),
@@ -92,7 +92,7 @@ function roleFields(role) {
     const operations = role.operations[type].map(sentenceCase).join(", ");
     return h("div.field-row", { "data-key": type }, type === "CLUSTER"
       ? checkbox(`Cluster: ${operations}`, { name: "name-CLUSTER" })
-      : resourceFields(sentenceCase(type), `-${type}`, {}, `${operations}. Leave empty to skip.`));
+      : resourceFields(sentenceCase(type), `-${type}`, {}, `Operations: ${operations}. Leave empty to skip.`));
   };
   return TYPE_ORDER.filter((type) => role.operations[type]).map(row);
 }

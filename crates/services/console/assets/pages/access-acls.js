@@ -34,7 +34,8 @@ export function aclsTab(page) {
     && matchesFilter(page, `${Object.values(acl).join(" ")} ${sentenceCase(acl.operation)}`);
   const view = (data) => {
     latest = data;
-    if (!data.acls.length) return unavailable(data.acls, "ACLs", "DESCRIBE") ?? card({}, emptyState({ icon: "Shield", title: "No ACLs", text: defaultAccess(data) }));
+    if (!Array.isArray(data.acls)) return unavailable(data.acls, "ACLs", "DESCRIBE");
+    if (!data.acls.length) return card({}, emptyState({ icon: "Shield", title: "No ACLs", text: defaultAccess(data) }));
     const rows = data.acls.filter(isSelected);
     const principals = new Set([...data.acls.map((acl) => acl.principal), ...page.query.getAll("principal")]);
     return [
@@ -79,7 +80,7 @@ export function checkTab(page) {
       field("Client IP address", h("input", { name: "host", placeholder: "127.0.0.1" }))),
     h("div.actions", null, button("Check", { kind: "primary", icon: "Check", type: "submit" })));
   const view = (data) => unavailable(data.acls, "ACLs", "DESCRIBE") ?? card(
-    { title: "Can this user do that?", subtitle: "Evaluates the cluster's ACLs as a broker does, and shows the rule that decides." },
+    { title: "Check a user's access", subtitle: "Evaluates the cluster's ACLs as a broker does, and shows the rule that decides." },
     form(data),
     h("div", { role: "status" }, state.result && explanation(state.result, data)),
     state.errorMessage && callout("bad", state.errorMessage));
@@ -89,7 +90,7 @@ export function checkTab(page) {
 function explanation(result, data) {
   return callout(result.is_allowed ? "good" : "warn",
     h("strong", null, `${result.principal} ${result.is_allowed ? "is allowed to" : "is not allowed to"} ${result.operation} ${result.resource}`),
-    h("p", null, `Reason: ${result.reason}.`),
+    h("p", null, `Reason: ${result.reason}`),
     !result.knows_super_users && h("p", null, "The broker does not report super.users. Super users are allowed all operations."),
     data.allow_everyone_if_no_acl === null && h("p", null, "The broker does not report allow.everyone.if.no.acl.found, so false is assumed."));
 }

@@ -17,7 +17,7 @@ function result(line) {
 function description(line) {
   if (line.lost_lines) return `${plural(line.lost_lines, "entry", "entries")} could not be written`;
   return [
-    h("span", null, line.change ?? `${line.operation} ${line.resource}`),
+    h("span", { class: line.allowed === false && "bad" }, line.change ?? `${line.allowed ? "" : "Denied: "}${line.operation} ${line.resource}`),
     line.repeats && badge(`${line.repeats} more`, null, "Similar entries within one minute are merged"),
     line.reason && h("div.muted", null, line.reason),
   ];
@@ -26,7 +26,7 @@ function description(line) {
 const COLUMNS = [
   { name: "Time", render: (line) => time(line.timestamp, false) },
   { name: "Principal", render: (line) => [line.principal, h("div.muted", { title: line.client_id }, line.host)] },
-  { name: "Result", render: result },
+  { name: "Result", kind: "wide", render: result },
   { name: "Request", kind: "wide", render: (line) => line.api },
   { name: "Details", render: description },
 ];
@@ -67,7 +67,7 @@ export function auditTab(page) {
         searchBox("Filter the audit log", { value: page.query.get("text") ?? "", oninput: (event) => filter("text", event.target.value) }),
         segmented("Kind of entry", KINDS, page.query.get("kind") ?? "", (kind) => filter("kind", kind)),
         h("span.end.muted", null, `${lines.length === limit ? "Newest " : ""}${plural(lines.length, "entry", "entries")}`)),
-      h("div.wide-table", null, simpleTable({ label: "Audit log", columns: COLUMNS, rows: lines, empty })),
+      h("div.audit", null, simpleTable({ label: "Audit log", columns: COLUMNS, rows: lines, empty })),
       h("p.muted", null, "This is the end of one node's audit log. Each node records the requests that it handles, ",
         "and the active controller records what changed in topics, configs, users, ACLs and quotas."),
     ];

@@ -2,7 +2,7 @@
 
 import { post } from "../lib/api.js";
 import { openDialog } from "../lib/dialog.js";
-import { h, table } from "../lib/dom.js";
+import { h } from "../lib/dom.js";
 import { count, plural, size } from "../lib/format.js";
 import { badge, button, card, emptyState, field, select, simpleTable } from "../lib/ui.js";
 import { actionsColumn, matchesFilter, rowButton, unavailable, urlSearchBox } from "./access-shared.js";
@@ -39,42 +39,40 @@ function entityCell({ entity }) {
   ]);
 }
 
+function limitsCell({ values }) {
+  const limit = (one) => h("span", null, h("span.muted", null, `${one.label} `), formatValue(one, values[one.key]));
+  return h("div.limits", null, QUOTAS.filter(({ key }) => key in values).map(limit));
+}
+
+const COLUMNS = [{ name: "Applies to", render: entityCell }, { name: "Limits", render: limitsCell }];
+
 /** Renders quotas in a dialog. */
 export function quotaSummary(label, quotas) {
-  const limits = ({ values }) => QUOTAS.filter(({ key }) => key in values).map((one) => h("div", null, `${one.label}: ${formatValue(one, values[one.key])}`));
-  const columns = [{ name: "Applies to", render: entityCell }, { name: "Limits", render: limits }];
-  return quotas.length > 0 && [h("h3", null, label), simpleTable({ label, columns, rows: quotas })];
+  return quotas.length > 0 && [h("h3", null, label), simpleTable({ label, columns: COLUMNS, rows: quotas })];
 }
 
 export function quotasTab(page) {
-  let latest = null;
   const canChange = (data) => !page.session.read_only && data.can_alter_quotas && Array.isArray(data.quotas);
-  const buttons = (quota) => canChange(latest) && [
-    rowButton("Edit quota", "Pencil", () => editQuota(page, latest, quota)),
+  const buttons = (data) => (quota) => canChange(data) && [
+    rowButton("Edit quota", "Pencil", () => editQuota(page, data, quota)),
     rowButton("Delete quota", "Trash2", () => deleteQuota(page, quota), "danger"),
   ];
-  const column = (one) => ({
-    name: one.label,
-    kind: "number",
-    width: "10rem",
-    sortBy: ({ values }) => values[one.key],
-    render: ({ values }) => (one.key in values ? formatValue(one, values[one.key]) : h("span.muted", null, "–")),
-  });
-  const list = table(page, {
+  const list = (data, rows) => simpleTable({
     label: "Quotas",
     id: ({ entity }) => JSON.stringify(entity),
-    empty: "No quotas match the filter.",
-    columns: [{ name: "Applies to", sortBy: ({ entity }) => entityText(entity), render: entityCell }, ...QUOTAS.map(column), actionsColumn(buttons)],
+    columns: [...COLUMNS, actionsColumn(buttons(data))],
+    rows: rows.toSorted((a, b) => entityText(a.entity).localeCompare(entityText(b.entity))),
+    empty: card({}, emptyState({ icon: "Search", title: "No quotas match the filter" })),
   });
   const action = (data) => canChange(data) && button("Create quota", { kind: "primary", icon: "Plus", onclick: () => editQuota(page, data, null) });
   const view = (data) => {
-    latest = data;
     const note = "Each broker enforces a quota separately, by delaying the clients that exceed it. The most specific quota applies.";
-    if (!data.quotas.length) return unavailable(data.quotas, "quotas", "DESCRIBE_CONFIGS") ?? card({}, emptyState({ icon: "Gauge", title: "No quotas", text: note }));
+    if (!Array.isArray(data.quotas)) return unavailable(data.quotas, "quotas", "DESCRIBE_CONFIGS");
+    if (!data.quotas.length) return card({}, emptyState({ icon: "Gauge", title: "No quotas", text: note }));
     const rows = data.quotas.filter(({ entity }) => matchesFilter(page, entityText(entity)));
     return [
       h("div.tools", null, urlSearchBox(page, "Filter quotas"), h("span.end.muted", null, plural(rows.length, "quota"))),
-      h("div.wide-table.quotas", null, list.view(rows)),
+      list(data, rows),
       h("p.muted", null, note),
     ];
   };

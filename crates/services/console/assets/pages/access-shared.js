@@ -38,7 +38,7 @@ export const rowButton = (label, icon, onclick, kind) => button(label, { icon, k
 
 /** Returns a table column with a row's buttons. */
 export function actionsColumn(render) {
-  return { name: "Actions", kind: "row-actions", width: "6.2rem", render };
+  return { name: "Actions", kind: "row-actions", width: "7rem", render };
 }
 
 export const toPrincipal = (text) => (text.includes(":") ? text : `User:${text}`);
@@ -52,7 +52,7 @@ export function describeResource(acl) {
   const type = sentenceCase(acl.type).replace(/^./, (letter) => letter.toLowerCase());
   if (acl.type === "CLUSTER") return "the cluster";
   if (isWildcard(acl)) return `all ${type}s`;
-  return acl.pattern === "PREFIXED" ? `${type}s that start with ${acl.name}` : `${type} ${acl.name}`;
+  return acl.pattern === "PREFIXED" ? `${type}s that start with "${acl.name}"` : `${type} "${acl.name}"`;
 }
 
 export function resourceCell(acl) {

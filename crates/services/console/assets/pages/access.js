@@ -30,7 +30,7 @@ export function access(page) {
     count: data && tab.count?.(data),
   });
   const view = () => [
-    pageHeader({ title: "Security", subtitle: "Who can connect, what they can do, and what they did.", actions: data && content.action?.(data) }),
+    pageHeader({ title: "Security", subtitle: "Users, permissions, quotas and the audit log", actions: data && content.action?.(data) }),
     tabs("Security", TABS.map(link)),
     data ? content.view(data) : loading(page),
   ];

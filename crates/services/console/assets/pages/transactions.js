@@ -28,11 +28,11 @@ function partitionsCell({ partitions }) {
 
 const COLUMNS = [
   { name: "Transactional ID", sortBy: (one) => one.id, render: (one) => h("span", { title: one.id }, one.id) },
-  { name: "State", width: "10rem", sortBy: (one) => one.state, render: (one) => badge(one.state, STATE_TONES[one.state]) },
-  { name: "Age", kind: "number", width: "8.5rem", sortBy: (one) => one.age_ms, render: age },
-  { name: "Timeout", kind: "number", width: "7rem", sortBy: (one) => one.timeout_ms, render: (one) => millis(one.timeout_ms) },
-  { name: "Producer ID", kind: "number", width: "8rem", sortBy: (one) => Number(one.producer_id), render: (one) => one.producer_id },
-  { name: "Partitions", sortBy: (one) => one.partitions?.length, render: partitionsCell },
+  { name: "State", kind: "wide", width: "10rem", sortBy: (one) => one.state, render: (one) => badge(one.state, STATE_TONES[one.state]) },
+  { name: "Age", kind: "number", width: "8rem", sortBy: (one) => one.age_ms, render: age },
+  { name: "Timeout", kind: "number wide", width: "7rem", sortBy: (one) => one.timeout_ms, render: (one) => millis(one.timeout_ms) },
+  { name: "Producer ID", kind: "number wide", width: "8rem", sortBy: (one) => Number(one.producer_id), render: (one) => one.producer_id },
+  { name: "Partitions", kind: "wide", width: "14rem", sortBy: (one) => one.partitions?.length, render: partitionsCell },
 ];
 
 export function transactions(page) {
@@ -54,7 +54,7 @@ export function transactions(page) {
   });
   const abortButton = (one) => !page.session.read_only && one.state === "Ongoing" && one.started_ms
     && button("Abort", { kind: "danger", icon: "X", small: true, onclick: () => abort(page, one) });
-  const columns = [...COLUMNS, { ...actionsColumn(abortButton), width: "7.5rem" }];
+  const columns = [...COLUMNS, { ...actionsColumn(abortButton), width: "8rem" }];
   const list = table(page, { label: "Transactions", id: (one) => one.id, columns, sortColumn: 2, descending: true, empty });
   const setIdle = (event) => {
     state.scan = null;
@@ -66,8 +66,7 @@ export function transactions(page) {
     h("div.tools", null, urlSearchBox(page, "Filter by ID or topic"),
       segmented("Show", [["", "Open"], ["all", "All IDs"]], showsAll() ? "all" : "", (value) => setParameter(page, "show", value)),
       total > all.length && h("span.end.muted", null, `Showing ${count(all.length)} of ${count(total)} IDs`)),
-    h("div.wide-table", null, list.view(all.filter((one) => (showsAll() || one.is_open)
-      && matchesFilter(page, `${one.id} ${one.partitions?.map(partitionName) ?? ""}`)))),
+    list.view(all.filter((one) => (showsAll() || one.is_open) && matchesFilter(page, `${one.id} ${one.partitions?.map(partitionName) ?? ""}`))),
     card({
       title: "Hanging transactions",
       subtitle: "Open in a partition but unknown to any coordinator. They never time out.",
