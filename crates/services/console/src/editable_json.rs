@@ -47,13 +47,8 @@ pub(crate) fn encode_edited_json(
 ) -> Result<Vec<u8>, String> {
     let named = reader.split_schema_and_payload(like, header).map_err(|ValidationError(reason)| reason)?;
     let (schema, data) = named.ok_or("the original record does not reference a registered schema")?;
-    let json: Value = serde_json::from_str(text).map_err(|error| format!("invalid JSON: {error}"))?;
-    let encoded = match &*schema {
-        // For JSON Schema, use the edited text unchanged instead of reserializing it, so that numbers keep every digit.
-        Schema::Json(schema) => schema.validate(&json).map(|()| text.as_bytes().to_vec()),
-        _ => encode_with_schema(&schema, &data, &json),
-    };
-    let encoded = encoded.map_err(|ValidationError(reason)| reason)?;
+    let message = wire_format::read_message_indexes(&data).map(|(indexes, _)| indexes).unwrap_or_default();
+    let encoded = schema.encode_json_text(text.as_bytes(), &message).map_err(|ValidationError(reason)| reason)?;
     match (header, wire_format::split_schema_id(like)) {
         (None, Some((id, _))) => Ok(wire_format::prefix_with_schema_id(id, &encoded)),
         // The original record identifies its schema and Protobuf message type in a header, so do not prefix the data

@@ -4,18 +4,22 @@
 //! When a user edits a copy, the unedited parts keep their exact bytes, because this module rereads the original record
 //! from the broker instead of taking it from the browser.
 
+mod encode;
+
 use crate::dead_letters::{self, DeadLetterOrigin};
 use crate::records::{OwnedRecord, PartitionAndOffset, read_records};
 use crate::response::{self, HandlerResult, HttpError, ok_json_response};
-use crate::{ConsoleService, UserContext, editable_json};
+use crate::{ConsoleService, UserContext};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use client::ProducerRecord;
+pub(crate) use encode::describe_topic_schemas;
+use encode::{Original, TopicEncoder};
 use record::Header;
 use record_filter::filter::Headers;
-use schema_formats::wire_format;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 /// Maximum number of dead-letter records that one request can send back to their source topics.
 const MAX_REDRIVE_RECORDS: usize = 5_000;
@@ -25,6 +29,7 @@ const REQUEST_FIELD_NAMES: [&str; 6] = ["like", "partition", "timestamp", "key",
 pub(crate) async fn produce_record(
     service: &ConsoleService,
     ctx: &UserContext,
+    client_ip: IpAddr,
     topic: &str,
     body: &Value,
 ) -> HandlerResult {
@@ -39,27 +44,14 @@ pub(crate) async fn produce_record(
         Value::Null => None,
         like => Some(read_original_record(service, ctx, like).await?),
     };
-    if ["key", "value"].iter().any(|part| body[part]["json"].is_string()) {
-        service.refresh_schemas().await;
-    }
-    let key = key_or_value_bytes(
-        service,
-        "key",
-        wire_format::KEY_HEADER,
-        fields,
-        like.as_ref().map(|like| (&like.key, like)),
-    )?;
-    let value = key_or_value_bytes(
-        service,
-        "value",
-        wire_format::VALUE_HEADER,
-        fields,
-        like.as_ref().map(|like| (&like.value, like)),
-    )?;
-    let headers = match fields.get("headers") {
+    let mut headers = match fields.get("headers") {
         Some(input) => parse_headers(input)?,
-        None => like.map(|like| like.headers).unwrap_or_default(),
+        None => like.as_ref().map(|like| like.headers.clone()).unwrap_or_default(),
     };
+    let original = like.as_ref().zip(body["like"]["topic"].as_str()).map(|(record, topic)| Original { topic, record });
+    let encoder = TopicEncoder::new(service, ctx, client_ip, topic).await?;
+    let key = encoder.encode("key", fields.get("key"), original, &mut headers).await?;
+    let value = encoder.encode("value", fields.get("value"), original, &mut headers).await?;
     let number = |name: &str| match &body[name] {
         Value::Null => Ok(None),
         input => input
@@ -71,34 +63,11 @@ pub(crate) async fn produce_record(
     let partition = partition.map_err(|_| HttpError::bad_request("the partition number is out of range"))?;
     let timestamp = number("timestamp")?.unwrap_or_else(now_ms);
     let written = send_record(ctx, topic, partition, &OwnedRecord { timestamp, key, value, headers }).await?;
-    Ok(ok_json_response(&json!({"partition": written.partition, "offset": response::json_integer(written.offset)})))
+    let offset = response::json_integer(written.offset);
+    Ok(ok_json_response(&json!({"partition": written.partition, "offset": offset, "warning": encoder.warning})))
 }
 
-/// Returns the bytes of the key or value to produce. `like` holds the existing record that is being copied, if any. If
-/// the request omits the key or value, the bytes are copied from that record.
-///
-/// Input of the form `{"json": ".."}` is encoded with the schema of the copied record. `schema` is the name of the
-/// record header that may identify that schema.
-fn key_or_value_bytes(
-    service: &ConsoleService,
-    name: &str,
-    schema: &str,
-    fields: &Map<String, Value>,
-    like: Option<(&Option<Vec<u8>>, &OwnedRecord)>,
-) -> Result<Option<Vec<u8>>, HttpError> {
-    let Some(input) = fields.get(name) else { return Ok(like.and_then(|(bytes, _)| bytes.clone())) };
-    let Some(text) = input["json"].as_str() else { return decode_input_bytes(name, input) };
-    let original = like.and_then(|(bytes, record)| Some((bytes.as_deref()?, record)));
-    let (original, record) = original.ok_or_else(|| {
-        HttpError::bad_request(format!(
-            "a {name} given as JSON is encoded with the schema of an existing record: set `like` to a record that has a {name}"
-        ))
-    })?;
-    let header = record.headers.iter().find(|(known, _)| known == schema).and_then(|(_, value)| value.as_deref());
-    let rewritten = editable_json::encode_edited_json(&mut service.reader.borrow_mut(), text, original, header);
-    rewritten.map(Some).map_err(|reason| HttpError::new(422, format!("the {name} does not match its schema: {reason}")))
-}
-
+/// Produces a record to a topic that the caller has found to exist.
 async fn send_record(
     ctx: &UserContext,
     topic: &str,
@@ -114,9 +83,6 @@ async fn send_record(
         headers: &headers,
         timestamp_ms: record.timestamp,
     };
-    // Check that the topic exists first. An unknown topic name is probably a typo, and producing to it would make the
-    // broker auto-create it.
-    ctx.admin.describe_topic(topic).await?;
     Ok(ctx.producer().await?.send(topic, &record).await?.wait().await?)
 }
 

@@ -2,7 +2,7 @@
 
 use crate::render::{DecodedField, RecordRenderer, header, payload_label};
 use crate::response::{self, HandlerResult, HttpError, ok_json_response};
-use crate::{ConsoleService, REQUEST_TIMEOUT, UserContext, dead_letters, editable_json};
+use crate::{ConsoleService, REQUEST_TIMEOUT, UserContext, dead_letters, editable_json, schemas};
 use client::{Consumer, ConsumerOptions, Start};
 use record::RecordView;
 use record_filter::filter::Headers;
@@ -116,13 +116,24 @@ pub(crate) async fn get_record(
 ) -> HandlerResult {
     service.refresh_schemas().await;
     let renderer = RecordRenderer { masks: service.settings.masks.for_topic(topic), reader: &service.reader };
-    let mut rendered = None;
+    let mut found = None;
     visit_records(ctx, topic, &BTreeSet::from([position]), &mut |partition, record| {
-        rendered = Some(render_full_record(&renderer, partition, record));
+        let schema_id = |bytes: Option<&[u8]>, name| service.reader.borrow().schema_id(bytes?, header(record, name));
+        let key_id = schema_id(record.key, wire_format::KEY_HEADER);
+        let value_id = schema_id(record.value, wire_format::VALUE_HEADER);
+        found = Some((render_full_record(&renderer, partition, record), [("key", key_id), ("value", value_id)]));
     })
     .await?;
     let not_found = || HttpError::new(404, format!("{topic}-{} has no record at offset {}", position.0, position.1));
-    rendered.as_ref().map(ok_json_response).ok_or_else(not_found)
+    let (mut rendered, schema_ids) = found.ok_or_else(not_found)?;
+    for (field, id) in schema_ids {
+        // Binary data can start like a schema ID by chance, so name the schema only if it decoded the data.
+        let is_decoded = matches!(rendered[field]["format"].as_str(), Some("avro" | "protobuf" | "json schema"));
+        if let Some(id) = id.filter(|_| is_decoded) {
+            rendered[field]["schema"] = schemas::describe_record_schema(service, ctx, (topic, field), id).await?;
+        }
+    }
+    Ok(ok_json_response(&rendered))
 }
 
 fn render_full_record(renderer: &RecordRenderer<'_>, partition: i32, record: &RecordView<'_>) -> Value {

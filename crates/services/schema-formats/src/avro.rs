@@ -13,10 +13,12 @@ mod logical_type;
 mod parse;
 mod print;
 mod resolve;
+mod sample;
 mod value;
 
 use crate::parsing::{ReferencedSchema, ValidationError};
 pub(crate) use compatibility::find_incompatibilities;
+pub(crate) use sample::sample;
 use serde_json::{Map, Value as Json};
 pub use value::{JsonForm, Value};
 

@@ -4,6 +4,7 @@ use crate::avro::{JsonForm, Value};
 use crate::memory_budget::MemoryBudget;
 use crate::parsing::ValidationError;
 use crate::registry::{Guid, RegistryState, SchemaVersion};
+use crate::sample_budget::SampleBudget;
 use crate::schema::Schema;
 use crate::wire_format;
 use serde_json::Value as Json;
@@ -59,6 +60,50 @@ impl Schema {
             }
         }
     }
+
+    /// Encodes JSON text as a key or value without its schema ID prefix. For Protobuf, `message` holds the indexes of
+    /// the message type, and the result starts with them. JSON Schema data keeps its text, and so every digit.
+    ///
+    /// # Errors
+    /// Returns an error if the text is not JSON or does not match the schema.
+    pub fn encode_json_text(&self, text: &[u8], message: &[usize]) -> Result<Vec<u8>, ValidationError> {
+        let json = serde_json::from_slice(text).map_err(|error| ValidationError(format!("invalid JSON: {error}")))?;
+        match self {
+            Schema::Avro(_) => self.encode(&json, JsonForm::HumanReadable),
+            Schema::Json(schema) => schema.validate(&json).map(|()| text.to_vec()),
+            Schema::Protobuf(schema) => {
+                Ok([wire_format::encode_message_indexes(message), schema.encode(message, &json)?].concat())
+            }
+        }
+    }
+
+    /// Encodes text that a user typed, like [`Schema::encode_json_text`]. Text that does not match as JSON is tried as
+    /// a string, so that users can omit the quotes.
+    ///
+    /// # Errors
+    /// Returns an error if the text matches the schema in neither way.
+    pub fn encode_user_text(&self, text: &str, message: &[usize]) -> Result<Vec<u8>, ValidationError> {
+        let as_string = || self.encode_json_text(Json::from(text).to_string().as_bytes(), message);
+        // A JSON Schema that only constrains objects accepts any string, so a malformed object must not become one.
+        let must_be_json = text.trim_start().starts_with(['{', '[']) && !matches!(self, Schema::Avro(_));
+        match self.encode_json_text(text.as_bytes(), message) {
+            Err(reason) if !must_be_json => as_string().map_err(|_| reason),
+            encoded => encoded,
+        }
+    }
+
+    /// Returns a value with the schema's fields and placeholder contents, for a user to edit. For Protobuf, `message`
+    /// holds the indexes of the message type. The value may violate constraints such as a JSON Schema's `pattern`.
+    #[must_use]
+    pub fn sample(&self, message: &[usize]) -> Json {
+        let budget = &mut SampleBudget::default();
+        let sample = match self {
+            Schema::Avro(schema) => crate::avro::sample(schema, budget),
+            Schema::Json(schema) => crate::json::sample(schema, budget),
+            Schema::Protobuf(schema) => crate::protobuf::sample(schema, message, budget),
+        };
+        sample.unwrap_or_default()
+    }
 }
 
 /// A schema, and data that was written with it.
@@ -76,6 +121,21 @@ impl SchemaRecordDecoder {
     #[must_use]
     pub fn new(state: RegistryState) -> SchemaRecordDecoder {
         SchemaRecordDecoder { state, cache: BTreeMap::new() }
+    }
+
+    /// Returns the registry state in which schemas are looked up.
+    #[must_use]
+    pub fn state(&self) -> &RegistryState {
+        &self.state
+    }
+
+    /// Returns the ID of the registered schema that a key or value references, by its prefix or by `header`.
+    #[must_use]
+    pub fn schema_id(&self, bytes: &[u8], header: Option<&[u8]>) -> Option<i32> {
+        match header.and_then(wire_format::split_header_guid) {
+            Some((guid, _)) => self.id_for_guid(guid),
+            None => Some(self.state.schema_by_id(wire_format::split_schema_id(bytes)?.0, None).ok()?.id),
+        }
     }
 
     /// Splits a key or value into its schema and payload. The schema is identified by an ID prefix or by a header.
@@ -128,6 +188,39 @@ impl SchemaRecordDecoder {
 mod tests {
     use crate::avro::JsonForm;
     use crate::{Schema, SchemaType};
+
+    #[test]
+    fn samples_match_their_schemas() {
+        let avro = r#"{"type":"record","name":"R","fields":[{"name":"next","type":["null","R"]},
+            {"name":"all","type":{"type":"array","items":"R"}},{"name":"m","type":{"type":"map","values":"double"}},
+            {"name":"at","type":{"type":"long","logicalType":"timestamp-millis"}},
+            {"name":"local","type":{"type":"long","logicalType":"local-timestamp-micros"}},
+            {"name":"time","type":{"type":"int","logicalType":"time-millis"}},
+            {"name":"day","type":{"type":"int","logicalType":"date"}},
+            {"name":"sum","type":{"type":"bytes","logicalType":"decimal","precision":2,"scale":2}},
+            {"name":"e","type":{"type":"enum","name":"E","symbols":["A"]}},
+            {"name":"f","type":{"type":"fixed","name":"F","size":2}},{"name":"name","type":["null","string"]}]}"#;
+        let json = r##"{"type":"object","required":["name","n"],"properties":{"name":{"type":["null","string"]},
+            "n":{"$ref":"#/$defs/n"},"next":{"$ref":"#"},"e":{"enum":["a"]},"l":{"type":"array","items":{"const":1}}},
+            "$defs":{"n":{"type":"integer","minimum":3}}}"##;
+        let protobuf = r#"syntax = "proto3"; import "google/protobuf/timestamp.proto"; enum E { A = 0; }
+            message R { string name = 1; R next = 2; map<int32, E> m = 3; repeated bytes b = 4;
+            oneof o { int64 x = 5; bool y = 6; } google.protobuf.Timestamp at = 7; }"#;
+        for (kind, text) in [(SchemaType::Avro, avro), (SchemaType::Json, json), (SchemaType::Protobuf, protobuf)] {
+            let schema = Schema::parse(kind, text, &[]).expect("the schema should parse");
+            let sample = schema.sample(&[0]);
+            assert_eq!(sample["name"], "", "{sample}");
+            assert_eq!(schema.encode_user_text(&sample.to_string(), &[0]).err(), None, "{sample}");
+        }
+    }
+
+    #[test]
+    fn protobuf_mismatch_names_the_field() {
+        let text = r#"syntax = "proto3"; message R { string a = 1; repeated L lines = 2; } message L { int32 n = 1; }"#;
+        let schema = Schema::parse(SchemaType::Protobuf, text, &[]).expect("the schema should parse");
+        let error = schema.encode_user_text(r#"{"a":"x","lines":[{"n":1},{"n":true}]}"#, &[0]).expect_err("not an int");
+        assert!(error.0.starts_with(r#"field "lines": field "n": "#), "{error}");
+    }
 
     /// Regression test: a decimal that is a whole key or value was written as its text.
     #[test]

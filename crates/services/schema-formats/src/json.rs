@@ -5,12 +5,14 @@
 //! content model) is incompatible, because old data may already have a value of any type under that name.
 
 mod compatibility;
+mod sample;
 mod shape;
 mod validate;
 
 use crate::parsing::{ReferencedSchema, ValidationError};
 use crate::text;
 pub(crate) use compatibility::find_incompatibilities;
+pub(crate) use sample::sample;
 use serde_json::Value as Json;
 
 /// A schema, with the documents that it refers to.

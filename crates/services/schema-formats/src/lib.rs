@@ -15,6 +15,7 @@ mod parsing;
 pub mod protobuf;
 pub mod registry;
 pub mod rest;
+mod sample_budget;
 mod schema;
 mod text;
 pub mod wire_format;

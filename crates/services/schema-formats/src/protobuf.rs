@@ -7,6 +7,7 @@ mod compatibility;
 mod decode;
 mod describe;
 mod print;
+mod sample;
 mod well_known;
 
 use crate::parsing::{ReferencedSchema, ValidationError};
@@ -16,10 +17,13 @@ pub(crate) use compatibility::find_incompatibilities;
 use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, FileDescriptor, MessageDescriptor};
 use prost_types::FileDescriptorProto;
+pub(crate) use sample::sample;
 use serde_json::Value as Json;
 
 /// The file name under which the top-level schema, as opposed to its imports, is added to the descriptor pool.
 const ROOT_FILE_NAME: &str = "default";
+/// Maximum number of nested fields that an error message names. Each level decodes its part of the data again.
+const MAX_ERROR_PATH_DEPTH: usize = 8;
 
 /// A Protobuf schema, together with the files that it imports.
 #[derive(Clone, Debug)]
@@ -115,13 +119,38 @@ impl Schema {
     /// Returns an error if there is no message at `indexes` or the JSON does not match it.
     pub fn encode(&self, indexes: &[usize], json: &Json) -> Result<Vec<u8>, ValidationError> {
         let message = self.message_at(indexes)?;
-        let message = DynamicMessage::deserialize(message, json).map_err(|error| ValidationError(error.to_string()))?;
-        Ok(message.encode_to_vec())
+        let mismatch = |error| ValidationError(format!("{}{error}", locate_mismatch(&message, json, 0)));
+        Ok(DynamicMessage::deserialize(message.clone(), json).map_err(mismatch)?.encode_to_vec())
+    }
+
+    /// Returns the full names of the top-level message types, in the order of their indexes.
+    #[must_use]
+    pub fn message_names(&self) -> Vec<String> {
+        self.root_file.messages().map(|message| message.full_name().to_owned()).collect()
     }
 
     fn message_at(&self, indexes: &[usize]) -> Result<MessageDescriptor, ValidationError> {
         self.find_message(indexes).ok_or_else(|| ValidationError(format!("the schema has no message at {indexes:?}")))
     }
+}
+
+/// Returns the path of the first field of `json` that does not match `message`, as a prefix for an error message.
+/// `prost-reflect` does not report the path, so this function decodes one field at a time.
+fn locate_mismatch(message: &MessageDescriptor, json: &Json, depth: usize) -> String {
+    let fails = |message: &MessageDescriptor, json: &Json| DynamicMessage::deserialize(message.clone(), json).is_err();
+    let fields =
+        json.as_object().filter(|_| depth < MAX_ERROR_PATH_DEPTH && message.package_name() != "google.protobuf");
+    let invalid = fields.into_iter().flatten().find(|(name, value)| fails(message, &serde_json::json!({*name: value})));
+    let Some((name, value)) = invalid else { return String::new() };
+    // The error for an unknown field already names it.
+    let Some(field) = message.get_field_by_json_name(name).or_else(|| message.get_field_by_name(name)) else {
+        return String::new();
+    };
+    let nested = field.kind().as_message().filter(|_| !field.is_map()).and_then(|inner| {
+        let items = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+        items.iter().find(|item| fails(inner, item)).map(|item| locate_mismatch(inner, item, depth + 1))
+    });
+    format!("field \"{name}\": {}", nested.unwrap_or_default())
 }
 
 fn parse_file_descriptor(source: &str, name: &str) -> Result<FileDescriptorProto, ValidationError> {

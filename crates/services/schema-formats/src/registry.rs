@@ -8,6 +8,7 @@
 mod associations;
 mod compatibility;
 mod delete;
+mod diff;
 mod error;
 mod guid;
 mod metadata;
@@ -21,6 +22,7 @@ mod view;
 
 pub use associations::NewAssociation;
 pub use compatibility::{CompatibilityLevel, IncompatibleVersion};
+pub use diff::VersionDiff;
 pub use error::RegistryError;
 pub use guid::Guid;
 pub use metadata::SchemaMetadata;

@@ -4,7 +4,7 @@ pub(crate) mod writer;
 
 use crate::response_cache::ResponseCache;
 use crate::topic::writer::{QueuedChange, REQUEST_TIMEOUT};
-use client::{Client, Error, PartitionRecords, ReplayState, StateTopic, read_state};
+use client::{Client, Error, Isolation, PartitionRecords, ReplayState, StateTopic, read_state};
 use schema_formats::registry::{RegistryChange, RegistryError, RegistryState};
 use serde_json::Value as Json;
 use std::cell::RefCell;
@@ -12,13 +12,15 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 use tokio::sync::{mpsc, oneshot, watch};
-use types::Timestamp;
+use types::{ErrorCode, Timestamp};
 
 /// The name of the schemas topic. It is the same as in Confluent Schema Registry, so that either registry can take over
 /// the other's data.
 pub const SCHEMAS_TOPIC: &str = "_schemas";
 /// Maximum number of changes waiting to be written.
 const MAX_QUEUED_CHANGES: usize = 1024;
+/// The ListOffsets timestamp for the end of a partition.
+const LATEST_TIMESTAMP: i64 = -1;
 
 /// Reads a cluster's schemas once. Returns an empty state if the topic does not exist.
 ///
@@ -28,6 +30,47 @@ pub async fn load_schemas(client: &Client) -> Result<RegistryState, Error> {
     let mut state = RegistryState::default();
     read_state(client, SCHEMAS_TOPIC, &mut |records| apply_committed_records(records, &mut state).map(drop)).await?;
     Ok(state)
+}
+
+/// A copy of a cluster's schemas that is reloaded on request. Unlike a registry, it never creates the topic.
+#[derive(Clone, Debug, Default)]
+pub struct SchemaSnapshot {
+    /// The schemas.
+    pub state: RegistryState,
+    /// Whether another registry implementation wrote the newest record. Thalweg writes only in transactions, and
+    /// Confluent Schema Registry does not use them.
+    pub has_foreign_writer: bool,
+    /// The last stable offset when the topic was read.
+    end_offset: i64,
+}
+
+impl SchemaSnapshot {
+    /// Reads the `_schemas` topic again if it has changed, and returns whether it has. A missing topic is empty.
+    ///
+    /// # Errors
+    /// Returns an error if the topic cannot be read. The snapshot is then unchanged.
+    pub async fn refresh(&mut self, client: &Client) -> Result<bool, Error> {
+        let end_offset = match client.refresh_topic(SCHEMAS_TOPIC, false).await {
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => 0,
+            described => {
+                described?;
+                client.list_offset(SCHEMAS_TOPIC, 0, LATEST_TIMESTAMP, Isolation::ReadCommitted).await?.0
+            }
+        };
+        if end_offset == self.end_offset {
+            return Ok(false);
+        }
+        let mut next = SchemaSnapshot { end_offset, ..SchemaSnapshot::default() };
+        read_state(client, SCHEMAS_TOPIC, &mut |records| {
+            if let Some(last) = record::Batches::new(records.bytes()).map_while(Result::ok).last() {
+                next.has_foreign_writer = !last.header.is_transactional();
+            }
+            apply_committed_records(records, &mut next.state).map(drop)
+        })
+        .await?;
+        *self = next;
+        Ok(true)
+    }
 }
 
 /// Applies committed records and returns their offsets.

@@ -366,15 +366,34 @@ impl User {
         Ok(())
     }
 
-    async fn check_permission(&self, client_ip: IpAddr, needed: &RequiredPermission) -> Result<(), RegistryError> {
-        let Some(client) = &self.client else { return Ok(()) };
+    /// Returns whether the user has a permission, without recording a decision in the audit log. Use it to choose what
+    /// to offer, and [`User::check_permissions`] to authorize a request.
+    ///
+    /// # Errors
+    /// Returns 503 if the cluster is unreachable.
+    pub async fn has_permission(&self, needed: &RequiredPermission) -> Result<bool, RegistryError> {
+        let Some(client) = &self.client else { return Ok(true) };
         self.fetch_permissions(client, &needed.any_of).await?;
-        let is_allowed = {
-            let permissions = self.permissions.borrow();
-            let allows = |target: &AclResource| {
-                permissions.get(target).is_some_and(|(permissions, _)| permissions.allow(needed.operation))
-            };
-            needed.any_of.iter().any(allows)
+        let permissions = self.permissions.borrow();
+        let allows = |target: &AclResource| {
+            permissions.get(target).is_some_and(|(permissions, _)| permissions.allow(needed.operation))
+        };
+        Ok(needed.any_of.iter().any(allows))
+    }
+
+    async fn check_permission(&self, client_ip: IpAddr, needed: &RequiredPermission) -> Result<(), RegistryError> {
+        if self.client.is_none() {
+            return Ok(());
+        }
+        let asked_at = Instant::now();
+        let is_allowed = self.has_permission(needed).await? || {
+            // Do not reject a request because of cached permissions: a user retries right after access was granted.
+            for (resource, (_, fetched_at)) in self.permissions.borrow_mut().iter_mut() {
+                if *fetched_at < asked_at && needed.any_of.contains(resource) {
+                    *fetched_at = asked_at.checked_sub(PERMISSIONS_TTL).unwrap_or(*fetched_at);
+                }
+            }
+            self.has_permission(needed).await?
         };
         let resource = match needed.any_of.first() {
             Some(AclResource::Topic(name)) => Resource::topic(name),

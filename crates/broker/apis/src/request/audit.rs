@@ -135,7 +135,10 @@ impl AuditLog {
 
     /// Records a decision made outside of a Kafka request, such as by another service in this process.
     pub fn record_non_kafka_decision(&self, decision: &AuditEvent<'_>) {
-        if let Some(on) = self.0.as_ref().filter(|on| on.should_log(decision.operation, decision.is_allowed)) {
+        // The console itself authorizes WRITE only to register a schema, which is a change and not routine traffic.
+        let is_registration = decision.api == "Console" && decision.operation == Operation::Write;
+        let operation = if is_registration { Operation::Create } else { decision.operation };
+        if let Some(on) = self.0.as_ref().filter(|on| on.should_log(operation, decision.is_allowed)) {
             on.record(decision);
         }
     }

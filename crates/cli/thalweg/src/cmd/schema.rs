@@ -1,12 +1,14 @@
 //! `thalweg schema`: manages the schemas in a cluster's schema registry.
 //!
-//! The commands read and write the `_schemas` topic directly, so they work with any registry that stores schemas there,
-//! or with no registry running.
+//! The commands use the registry at `schema.registry.url` in the client config. Without one, they read and write the
+//! `_schemas` topic directly, which works with any registry that stores schemas there, or with no registry running.
 
+mod backend;
 mod diff;
 mod files;
 pub(crate) mod records;
 
+use backend::Backend;
 use clap::Subcommand;
 use cli_common::examples;
 use cli_common::options::{ConnectionArgs, OutputFormat};
@@ -147,21 +149,22 @@ fn parse_version_selector(text: &str) -> Result<VersionSelector, String> {
 }
 
 pub(crate) async fn run(command: SchemaCommand) -> Result<(), Failure> {
-    let client = command.connection().connect().await?;
+    let registry = Backend::connect(command.connection()).await?;
     let format = command.connection().output;
     match command {
-        SchemaCommand::List { prefix, deleted, .. } => {
-            list_subjects(&schema_registry::load_schemas(&client).await?, prefix, deleted, format)
-        }
+        SchemaCommand::List { prefix, deleted, .. } => list_subjects(&registry, prefix, deleted, format).await,
         SchemaCommand::Show { subject, which, id, .. } => {
-            let state = schema_registry::load_schemas(&client).await?;
+            let state = match id {
+                Some(id) => registry.load_id(id).await?,
+                None => registry.load_subjects(subject.iter().cloned().collect()).await?,
+            };
             let found = match (id, subject) {
                 (Some(id), _) => state.schema_by_id(id, None),
                 (None, subject) => state.find_version(subject.as_deref().unwrap_or_default(), which, false),
             };
             let found = found.map_err(to_failure)?;
             match format {
-                OutputFormat::Text => print_line(files::pretty_print(found)),
+                OutputFormat::Text => print_line(found.pretty_text()),
                 OutputFormat::Json => output::print_json_line(
                     &state
                         .version_json(found, schema_formats::registry::SchemaTextFormat::Stored)
@@ -171,11 +174,8 @@ pub(crate) async fn run(command: SchemaCommand) -> Result<(), Failure> {
         }
         SchemaCommand::Register { source, .. } => {
             let (subject, schema) = (source.subject.clone(), source.read()?);
-            let reply = write_registry_change(
-                &client,
-                RegistryChange::Register { subject, schema, normalize: source.normalize },
-            )
-            .await?;
+            let reply =
+                registry.apply(RegistryChange::Register { subject, schema, normalize: source.normalize }).await?;
             match format {
                 OutputFormat::Text => {
                     print_line(format_args!("{} version {} has id {}", source.subject, reply["version"], reply["id"]))
@@ -184,30 +184,28 @@ pub(crate) async fn run(command: SchemaCommand) -> Result<(), Failure> {
             }
         }
         SchemaCommand::Check { source, .. } => {
-            check_compatibility(&schema_registry::load_schemas(&client).await?, &source, format)
+            check_compatibility(&registry.load_subjects(source.subjects()).await?, &source, format)
         }
         SchemaCommand::Diff { subject, old, new, .. } => {
-            diff::run(&schema_registry::load_schemas(&client).await?, &subject, old, new, format)
+            diff::run(&registry.load_subjects(vec![subject.clone()]).await?, &subject, old, new, format)
         }
         SchemaCommand::Compatibility { subject, level, .. } => {
-            get_or_set_compatibility(&client, subject, level, format).await
+            get_or_set_compatibility(&registry, subject, level, format).await
         }
         SchemaCommand::Delete { subject, which, permanent, .. } => {
             let change_to = match which {
                 Some(version) => RegistryChange::DeleteVersion { subject: subject.clone(), version, permanent },
                 None => RegistryChange::DeleteSubject { subject: subject.clone(), permanent },
             };
-            let reply = write_registry_change(&client, change_to).await?;
+            let reply = registry.apply(change_to).await?;
             let value = json!({"subject": subject, "deleted": reply, "permanent": permanent});
             output::print_result(format, value, format_args!("{subject}: deleted {reply}"))
         }
-        SchemaCommand::Export { prefix, .. } => files::export(&schema_registry::load_schemas(&client).await?, prefix),
+        SchemaCommand::Export { prefix, .. } => files::export(&registry.load().await?, prefix),
         SchemaCommand::Import { file, .. } => {
             let changes = files::read_exported_schemas(&file)?;
             let count = changes.iter().filter(|change| matches!(change, RegistryChange::Register { .. })).count();
-            let replies =
-                LocalSet::new().run_until(async { SchemaStore::open(client).apply_changes(changes).await }).await;
-            replies.into_iter().collect::<Result<Vec<_>, _>>().map_err(to_failure)?;
+            registry.apply_all(changes).await?;
             output::print_result(format, json!({"imported": count}), format_args!("imported {count} schemas"))
         }
     }
@@ -223,18 +221,20 @@ fn to_failure(error: RegistryError) -> Failure {
     Failure::msg(error.message)
 }
 
-fn list_subjects(
-    state: &RegistryState,
+async fn list_subjects(
+    registry: &Backend,
     prefix: Option<String>,
     deleted: bool,
     format: OutputFormat,
 ) -> Result<(), Failure> {
+    let mut state = registry.load().await?;
     let subjects = state.subjects_json(&ListFilter { prefix, deleted, ..ListFilter::default() });
     let subjects: Vec<&str> = subjects.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
     if subjects.is_empty() {
         output::print_empty_notice(format, "no schemas found");
     }
     for subject in subjects {
+        registry.load_config(&mut state, Some(subject)).await?;
         let versions: Vec<_> = state.versions(subject).filter(|version| deleted || !version.is_deleted).collect();
         let Some(last) = versions.last() else { continue };
         let numbers: Vec<i32> = versions.iter().map(|version| version.version).collect();
@@ -278,7 +278,7 @@ fn check_compatibility(state: &RegistryState, source: &SchemaFileArgs, format: O
 }
 
 async fn get_or_set_compatibility(
-    client: &Client,
+    registry: &Backend,
     subject: Option<String>,
     level: Option<String>,
     format: OutputFormat,
@@ -292,8 +292,10 @@ async fn get_or_set_compatibility(
     };
     if let Some(level) = level {
         let config = serde_json::Map::from_iter([("compatibility".to_owned(), json!(level))]);
-        write_registry_change(client, RegistryChange::SetConfig { subject: subject.clone(), config }).await?;
+        registry.apply(RegistryChange::SetConfig { subject: subject.clone(), config }).await?;
     }
-    let level = schema_registry::load_schemas(client).await?.compatibility_level(subject.as_deref()).name();
+    let mut state = registry.load_subjects(Vec::new()).await?;
+    registry.load_config(&mut state, subject.as_deref()).await?;
+    let level = state.compatibility_level(subject.as_deref()).name();
     output::print_result(format, json!({"subject": subject, "compatibility": level}), level)
 }

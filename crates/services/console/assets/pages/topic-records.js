@@ -1,9 +1,12 @@
 // Records tab of the topic page: search, live tail and download.
 
 import { buildUrl, lines, path } from "../lib/api.js";
+import { highlight } from "../lib/code.js";
 import { h } from "../lib/dom.js";
 import { count, duration, iso, plural, size, time } from "../lib/format.js";
-import { recordPanel } from "./record.js";
+import { badge, button, callout, emptyState, loading, searchBox, select } from "../lib/ui.js";
+import { openProduceDialog, openRedriveDialog } from "./produce.js";
+import { JSON_FORMATS, recordPanel } from "./record.js";
 
 const TIME_RANGES = [["", "Any time"], ["300", "Last 5 minutes"], ["3600", "Last hour"], ["86400", "Last day"], ["604800", "Last 7 days"], ["between", "Between …"]];
 const SEARCH_MODES = [["text", "Anywhere"], ["key", "Key equals"], ["value", "Value contains"], ["header", "Header contains"], ["where", "Expression"]];
@@ -18,6 +21,9 @@ const HINTS = {
 };
 const PAGE_SIZE = 50;
 const LIVE_MAX = 500;
+const RESULTS_MAX = 5000;
+/** Longer lists are not highlighted, so that they stay fast. */
+const HIGHLIGHTED_ROWS = 200;
 
 /** Converts the page's URL parameters to the API's search parameters. */
 function searchParameters(query) {
@@ -40,136 +46,189 @@ function searchParameters(query) {
 const toDateTimeInput = (millis) => (millis ? new Date(millis - new Date(Number(millis)).getTimezoneOffset() * 60000).toISOString().slice(0, 19) : "");
 const newestFirst = (a, b) => b.timestamp - a.timestamp || b.partition - a.partition || b.offset - a.offset;
 
-export function records(page, name) {
-  const state = { results: [], done: null, errorMessage: null, activeSearch: null, live: false, selected: new Set(), open: page.query.get("open") };
-  const panel = recordPanel(page, name, () => show(null));
-  const url = path("api", "topics", name, "records");
+const idOf = (record) => `${record.partition}:${record.offset}`;
+const limitOf = (page) => Number(page.query.get("limit") ?? PAGE_SIZE);
+const setQuery = (page, changes) => page.setQuery({ ...Object.fromEntries(page.query), ...changes });
 
-  async function search() {
-    state.activeSearch?.abort();
-    const controller = new AbortController();
-    const limit = state.live ? LIVE_MAX : Number(page.query.get("limit") ?? PAGE_SIZE);
-    Object.assign(state, { results: [], done: null, errorMessage: null, activeSearch: controller });
+/** Runs the search that the page's URL describes, and holds its results. `controller` is null unless it is running. */
+function createSearch(page, name) {
+  const search = { results: [], progress: null, errorMessage: null, controller: null, isLive: false, isStopped: false };
+  const onLine = (line) => {
+    if (line.record) {
+      const index = search.results.findIndex((item) => newestFirst(line.record, item) < 0);
+      search.results.splice(index < 0 ? search.results.length : index, 0, line.record);
+      if (search.results.length > (search.isLive ? LIVE_MAX : limitOf(page))) search.results.pop();
+    }
+    search.progress = line.progress ?? line.end ?? search.progress;
+    search.errorMessage = line.following ? null : line.error_message ?? search.errorMessage;
     page.update();
-    const onLine = (line) => {
-      if (line.record) {
-        const index = state.results.findIndex((item) => newestFirst(line.record, item) < 0);
-        state.results.splice(index < 0 ? state.results.length : index, 0, line.record);
-        if (state.results.length > limit) state.results.pop();
-      }
-      state.done = line.progress ?? line.end ?? state.done;
-      state.errorMessage = line.following ? null : line.error_message ?? state.errorMessage;
-      if (line.end) state.activeSearch = null;
-      page.update();
-    };
-    const parameters = { ...searchParameters(page.query), follow: state.live };
+  };
+  search.start = async () => {
+    search.controller?.abort();
+    const controller = new AbortController();
+    Object.assign(search, { results: [], progress: null, errorMessage: null, controller, isStopped: false });
+    page.update();
+    const parameters = { ...searchParameters(page.query), follow: search.isLive };
     try {
-      await lines(url, parameters, onLine, AbortSignal.any([controller.signal, page.signal]));
+      await lines(path("api", "topics", name, "records"), parameters, onLine, AbortSignal.any([controller.signal, page.signal]));
     } catch (error) {
       if (error.name === "AbortError") return;
-      state.errorMessage = error.message ?? "the connection was lost";
+      search.errorMessage = error.message ?? "the connection was lost";
     }
-    if (state.activeSearch === controller) state.activeSearch = null;
+    if (search.controller === controller) Object.assign(search, { controller: null, isLive: false });
     page.update();
-  }
+  };
+  search.stop = () => {
+    search.controller?.abort();
+    Object.assign(search, { controller: null, isLive: false, isStopped: true });
+    page.update();
+  };
+  return search;
+}
 
-  const setQuery = (changes) => page.setQuery({ ...Object.fromEntries(page.query), ...changes });
-  function show(record) {
-    state.open = record && `${record.partition}:${record.offset}`;
-    setQuery({ open: state.open });
-    if (record) panel.open(record.partition, record.offset);
-    page.update();
-  }
-  const submit = (event) => {
-    event?.preventDefault();
-    const fields = Object.fromEntries(new FormData(document.getElementById("search")));
+function searchForm(page, search) {
+  const { query } = page;
+  const apply = (form) => {
+    const fields = Object.fromEntries(new FormData(form));
     // Store epoch milliseconds in the URL, so that it works in any time zone.
     for (const name of ["after", "before"]) fields[name] = fields[name] ? new Date(fields[name]).getTime() : null;
-    setQuery({ ...fields, limit: null });
-    search();
+    setQuery(page, { ...fields, limit: null });
+    search.start();
   };
-  const stop = () => {
-    state.activeSearch?.abort();
-    Object.assign(state, { activeSearch: null, live: false, isStopped: true });
+  const submit = (event) => {
+    event.preventDefault();
+    apply(event.target);
+  };
+  const toggleLive = ({ currentTarget }) => {
+    if (search.isLive) return search.stop();
+    search.isLive = true;
+    apply(currentTarget.form);
+  };
+  const mode = document.querySelector("#search [name=in]")?.value ?? query.get("in") ?? "text";
+  const timeInput = (name, label) => h("input", { "data-key": name, name, type: "datetime-local", step: 1, "aria-label": label, value: toDateTimeInput(query.get(name)) });
+  return h("form.tools.record-search", { id: "search", role: "search", onsubmit: submit },
+    select(SEARCH_MODES, { name: "in", "aria-label": "Search in", value: query.get("in") ?? "text", onchange: () => page.update() }),
+    searchBox("Search text", { name: "find", placeholder: HINTS[mode], value: query.get("find") ?? "" }),
+    select(TIME_RANGES, { name: "since", "aria-label": "Time range", value: query.get("since") ?? "", onchange: (event) => apply(event.target.form) }),
+    query.get("since") === "between" && [timeInput("after", "From"), timeInput("before", "To")],
+    h("input.narrow", { name: "partition", inputmode: "numeric", pattern: "[0-9]*", "aria-label": "Partition", placeholder: "Partition", value: query.get("partition") ?? "" }),
+    button("Search", { kind: "primary", type: "submit" }),
+    button(search.isLive ? "Stop live tail" : "Live tail", { icon: search.isLive ? "Pause" : "Play", "aria-pressed": String(search.isLive), onclick: toggleLive }));
+}
+
+function statusText({ results, progress, controller, isLive, isStopped }) {
+  const found = plural(results.length, "record");
+  if (isLive) return [h("span.live", { "aria-hidden": "true" }), `Live tail: ${found} so far`];
+  if (isStopped) return `Stopped after ${found}`;
+  if (!progress) return controller ? "Searching …" : "";
+  const speed = progress.ms > 300 ? `, ${size((progress.bytes * 1000) / progress.ms)}/s` : "";
+  const scanned = `${count(progress.offsets)} of ${count(progress.total_offsets)} offsets`;
+  if (controller) return `Scanned ${scanned}${speed}; ${found} found`;
+  return `${found}, newest first${speed && `; ${scanned} scanned in ${duration(progress.ms / 1000)}${speed}`}`;
+}
+
+function progressBar({ progress, controller, isLive }) {
+  const percent = controller && !isLive && progress?.total_offsets > 0 ? Math.min(100, (progress.offsets / progress.total_offsets) * 100) : 0;
+  return h("div.track", null, h("span", { style: { width: `${percent}%` } }));
+}
+
+function emptyResults(page, { controller, isLive, errorMessage, isStopped }) {
+  if (isLive) return emptyState({ icon: "Activity", title: "Waiting for new records", text: "Matching records appear here as they are produced." });
+  if (controller) return loading(page);
+  if (errorMessage || isStopped) return emptyState({ icon: "Search", title: "No results" });
+  if (["find", "since", "partition"].some((name) => page.query.get(name))) {
+    return emptyState({ icon: "Search", title: "No matching records", text: "Try other text, a longer time range or all partitions." });
+  }
+  return emptyState({ title: "The topic has no records", text: "Start the live tail to see records as they arrive." });
+}
+
+/** `selection` is the set of IDs of the selected dead letters, or null if they cannot be redriven. */
+function resultTable(page, results, selection, show) {
+  const isHighlighted = results.length <= HIGHLIGHTED_ROWS;
+  const cell = (part, nullLabel) => {
+    if (!part?.text) return h("em", null, part ? "empty" : nullLabel);
+    return h("span.data", null, isHighlighted && JSON_FORMATS.includes(part.format) ? highlight(part.text.slice(0, 200)) : part.text);
+  };
+  const row = (record) => {
+    const id = idOf(record);
+    const toggle = () => {
+      if (!selection.delete(id)) selection.add(id);
+      page.update();
+    };
+    // The time is the row's button for the keyboard. Its click reaches this handler too.
+    const onClick = (event) => {
+      if (event.target.matches("button") || (!event.target.matches("input") && getSelection().isCollapsed)) show(record);
+    };
+    return h("tr", { "data-key": id, class: id === page.query.get("open") && "selected", onclick: onClick },
+      h("td", null,
+        selection && record.is_dead_letter && h("input", { type: "checkbox", "aria-label": `Select dead letter ${id}`, checked: selection.has(id), onchange: toggle }),
+        h("button.row", { type: "button", title: iso(record.timestamp) }, time(record.timestamp))),
+      h("td.number.wide", null, String(record.partition)),
+      h("td.number.wide", null, count(record.offset)),
+      h("td.key", null, cell(record.key, "no key")),
+      h("td", null, record.kind && [badge(record.kind, "info"), " "], cell(record.value, "tombstone")),
+      h("td.number.wide.muted", null, size(record.bytes)));
+  };
+  const hasDates = results.some((record) => time(record.timestamp).includes(" "));
+  const timeWidth = (hasDates ? 15 : 9.5) + (selection && results.some((record) => record.is_dead_letter) ? 1.5 : 0);
+  const columns = [["Time", "", `${timeWidth}rem`], ["Partition", "number wide", "6rem"], ["Offset", "number wide", "8rem"],
+    ["Key", "key", "16%"], ["Value", "", "auto"], ["Size", "number wide", "6rem"]];
+  return h("table.rows.records", null,
+    h("thead", null, h("tr", null, columns.map(([title, kind, width]) => h("th", { scope: "col", class: kind, style: { width } }, title)))),
+    h("tbody", null, results.map(row)));
+}
+
+function deadLetterActions(page, name, results, selection) {
+  const ids = results.filter((record) => record.is_dead_letter).map(idOf);
+  const selectAll = () => {
+    ids.forEach((id) => selection.add(id));
     page.update();
   };
-  const follow = () => {
-    state.live = !state.live;
-    search();
-  };
+  const position = (id) => ({ partition: Number(id.split(":")[0]), offset: id.split(":")[1] });
+  const redrive = () => openRedriveDialog(page, name, [...selection].map(position), () => selection.clear());
+  return [
+    ids.length > 1 && ids.some((id) => !selection.has(id)) && button(`Select all ${plural(ids.length, "dead letter")}`, { icon: "Check", small: true, onclick: selectAll }),
+    selection.size > 0 && button(`Redrive ${plural(selection.size, "dead letter")}`, { kind: "primary", icon: "Undo2", small: true, onclick: redrive }),
+  ];
+}
 
-  const select = (label, field, options, value) => h("select", { name: field, "aria-label": label, value: value ?? "", onchange: field === "in" ? () => page.update() : submit }, options.map(([key, title]) => h("option", { value: key }, title)));
-  const form = () => {
-    const kind = document.querySelector("#search [name=in]")?.value ?? page.query.get("in") ?? "text";
-    return h("form.tools", { id: "search", role: "search", onsubmit: submit },
-      select("Search in", "in", SEARCH_MODES, page.query.get("in") ?? "text"),
-      h("input", { type: "search", name: "find", "aria-label": "Search text", placeholder: HINTS[kind], value: page.query.get("find") ?? "", spellcheck: "false" }),
-      select("Time range", "since", TIME_RANGES, page.query.get("since")),
-      page.query.get("since") === "between" && ["after", "before"].map((field) => h("input", { "data-key": field, name: field, type: "datetime-local", step: 1, "aria-label": field === "after" ? "From" : "To", value: toDateTimeInput(page.query.get(field)) })),
-      h("input.narrow", { name: "partition", inputmode: "numeric", pattern: "[0-9]*", "aria-label": "Partition", placeholder: "Partition", value: page.query.get("partition") ?? "" }),
-      h("button.primary", null, "Search"),
-      h("button", { type: "button", "aria-pressed": String(state.live), onclick: follow }, state.live ? "Stop live tail" : "Live tail"));
+export function records(page, name) {
+  const search = createSearch(page, name);
+  const selection = new Set();
+  const show = (record) => {
+    setQuery(page, { open: record && idOf(record) });
+    if (record) panel.open(record.partition, record.offset);
+    page.update();
   };
-  const downloadLink = (as, title) => h("a", { href: buildUrl(path("api", "topics", name, "download"), { ...searchParameters(page.query), limit: null, as }), download: true, title: "Download all records that match the search" }, title);
-  const actions = () => h("div.actions", null, h("span.muted", null, "Download"), downloadLink("jsonl", "JSON lines"), downloadLink("csv", "CSV"),
-    !page.session?.read_only && h("button.muted", { type: "button", onclick: () => panel.openEditor(null) }, "Produce record"));
-
-  const id = (record) => `${record.partition}:${record.offset}`;
-  const progress = () => {
-    const { done, activeSearch, live, results } = state;
-    const deadLetterIds = results.filter((record) => record.is_dead_letter).map(id);
-    const all = () => {
-      state.selected = new Set(deadLetterIds);
-      page.update();
-    };
-    const speed = done?.ms > 300 ? `, ${size((done.bytes * 1000) / done.ms)}/s` : "";
-    const part = done && done.total_offsets > 0 ? Math.min(100, (done.offsets / done.total_offsets) * 100) : 0;
-    let text = "";
-    if (live) text = `Live tail: ${plural(results.length, "record")} so far`;
-    else if (activeSearch) text = done ? `Scanned ${count(done.offsets)} of ${count(done.total_offsets)} offsets${speed}; ${plural(results.length, "record")} found` : "Searching …";
-    else if (done) text = `${plural(results.length, "record")}, newest first${done.ms > 300 ? `; ${count(done.offsets)} of ${count(done.total_offsets)} offsets scanned in ${duration(done.ms / 1000)}${speed}` : ""}`;
-    return h("div.progress", null,
-      h("div.track", { class: activeSearch && !live ? "track running" : "track" }, h("span", { style: { width: `${activeSearch && !live ? part : 0}%` } })),
-      h("p.muted", { role: "status" }, text, state.errorMessage && h("span.bad", null, ` ${state.errorMessage}`)),
-      activeSearch && !live && h("button.muted", { type: "button", onclick: stop }, "Stop"),
-      deadLetterIds.length > state.selected.size && deadLetterIds.length > 1 && !page.session?.read_only && h("button.muted", { type: "button", onclick: all }, `Select all ${plural(deadLetterIds.length, "dead letter")}`),
-      state.selected.size > 0 && h("button", { type: "button", onclick: () => panel.redrive([...state.selected]) }, `Redrive ${plural(state.selected.size, "dead letter")}`));
+  const onProduced = () => search.isLive || search.start();
+  const panel = recordPanel(page, name, { onClose: () => show(null), onProduced });
+  const download = (as, label) => button(label, {
+    icon: "Download", small: true, download: true, title: "Download all records that match the search",
+    href: buildUrl(path("api", "topics", name, "download"), { ...searchParameters(page.query), limit: null, as }),
+  });
+  const showMore = () => {
+    setQuery(page, { limit: Math.min(RESULTS_MAX, limitOf(page) * 4) });
+    search.start();
   };
-
-  const cell = (part, nullLabel) => (part ? h("span", { class: `data ${part.format}` }, part.text || h("em", null, "empty")) : h("em", null, nullLabel));
-  const row = (record) => {
-    const toggleSelected = (event) => {
-      if (event.target.checked) state.selected.add(id(record));
-      else state.selected.delete(id(record));
-      page.update();
-    };
-    return h("tr", { "data-key": id(record), class: id(record) === state.open ? "selected" : null },
-      h("td", null, record.is_dead_letter && h("input", { type: "checkbox", "aria-label": `Select dead letter ${id(record)}`, checked: state.selected.has(id(record)), onchange: toggleSelected }),
-        h("button.row", { type: "button", onclick: () => show(record), title: iso(record.timestamp) }, time(record.timestamp))),
-      h("td.number.wide", null, id(record)),
-      h("td", null, cell(record.key, "no key")),
-      h("td", null, record.kind && h("span.tag", null, record.kind), cell(record.value, "tombstone")));
+  const toolbar = (canWrite) => h("div.card-header", null,
+    h("div.tools", null, h("p.muted", { role: "status" }, statusText(search)),
+      search.controller && search.progress && !search.isLive && button("Stop", { icon: "Square", small: true, onclick: search.stop })),
+    h("div.actions", null, canWrite && deadLetterActions(page, name, search.results, selection), download("jsonl", "JSON lines"), download("csv", "CSV"),
+      canWrite && button("Produce record", { icon: "Send", small: true, "data-key": "produce", onclick: () => openProduceDialog(page, name, { onProduced }) })));
+  search.start();
+  if (page.query.get("open")) panel.open(...page.query.get("open").split(":"));
+  return () => {
+    const { results, controller, errorMessage } = search;
+    const [isOpen, canWrite] = [Boolean(page.query.get("open")), !page.session.read_only];
+    const hasMore = !controller && !search.isStopped && results.length >= limitOf(page) && limitOf(page) < RESULTS_MAX;
+    return [
+      searchForm(page, search),
+      errorMessage && callout("bad", errorMessage),
+      h("div", { class: isOpen ? "split open" : "split", "data-key": "results" },
+        h("div.card.record-list", null, toolbar(canWrite), progressBar(search),
+          results.length ? resultTable(page, results, canWrite ? selection : null, show) : emptyResults(page, search),
+          hasMore && h("div.more", null, button("Show more", { icon: "ChevronDown", onclick: showMore }))),
+        isOpen && panel.view()),
+    ];
   };
-  const more = () => {
-    setQuery({ limit: Math.min(5000, Number(page.query.get("limit") ?? PAGE_SIZE) * 4) });
-    search();
-  };
-  const view = () => {
-    const { results, activeSearch, done } = state;
-    const limit = Number(page.query.get("limit") ?? PAGE_SIZE);
-    const isEmpty = !activeSearch && done && results.length === 0;
-    return [form(), progress(),
-      h("div.split", { class: state.open || panel.isOpen() ? "split open" : "split" },
-        h("div.list", null,
-          h("table.rows.records", null,
-            h("colgroup", null, [["9.5rem"], ["7rem", "wide"], ["22%"], ["auto"]].map(([width, kind]) => h("col", { class: kind, style: { width } }))),
-            h("thead", null, h("tr", null, h("th", { scope: "col" }, "Time"), h("th.number.wide", { scope: "col" }, "Partition:offset"), h("th", { scope: "col" }, "Key"), h("th", { scope: "col" }, "Value"))),
-            h("tbody", null, results.map(row))),
-          isEmpty && h("p.empty", null, page.query.get("find") || page.query.get("since") ? "No matching records." : "The topic has no records."),
-          !activeSearch && !state.live && results.length >= limit && limit < 5000 && h("button", { type: "button", onclick: more }, "Show more")),
-        panel.view())];
-  };
-  search();
-  if (state.open) panel.open(...state.open.split(":"));
-  return Object.assign(view, { actions });
 }

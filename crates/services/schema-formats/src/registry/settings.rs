@@ -107,6 +107,12 @@ impl RegistryState {
         self.effective_config(subject, Config::compatibility_level).unwrap_or(CompatibilityLevel::Backward)
     }
 
+    /// Returns whether a subject has its own compatibility level, instead of inheriting one.
+    #[must_use]
+    pub fn has_own_compatibility_level(&self, subject: &str) -> bool {
+        self.configs.get(subject).is_some_and(|config| config.compatibility_level().is_some())
+    }
+
     pub(super) fn compatibility_group(&self, subject: &str) -> Option<String> {
         self.effective_config(Some(subject), |config| config.compatibility_group().map(str::to_owned))
     }

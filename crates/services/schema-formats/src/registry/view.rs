@@ -350,6 +350,22 @@ impl RegistryState {
             .ok_or_else(RegistryError::schema_not_found)
     }
 
+    /// Returns the names of all subjects in order, including those whose versions are all soft-deleted.
+    pub fn subject_names(&self) -> impl Iterator<Item = &str> {
+        self.subjects.keys().map(AsRef::as_ref)
+    }
+
+    /// Returns each version that references the subject `name`, with the version number that it references.
+    #[must_use]
+    pub fn versions_referencing(&self, name: &str) -> Vec<(&SchemaVersion, i32)> {
+        let mut found = Vec::new();
+        for other in self.subjects.values().flat_map(|versions| versions.values()) {
+            let references = other.references.iter().filter(|one| subject::canonical_name(&one.subject) == name);
+            found.extend(references.map(|reference| (&**other, reference.version)));
+        }
+        found
+    }
+
     /// Returns the IDs of the schemas that reference a version.
     #[must_use]
     pub fn referencing_schema_ids(&self, version: &SchemaVersion, deleted_too: bool) -> Vec<i32> {

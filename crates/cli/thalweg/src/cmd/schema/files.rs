@@ -4,7 +4,7 @@ use super::to_failure;
 use clap::Args;
 use cli_common::output::{Failure, print_json_line};
 use schema_formats::SchemaType;
-use schema_formats::registry::{ListFilter, NewSchema, Reference, RegistryChange, RegistryState, SchemaVersion};
+use schema_formats::registry::{ListFilter, NewSchema, Reference, RegistryChange, RegistryState};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::io::Read;
@@ -42,6 +42,11 @@ fn parse_reference(text: &str) -> Result<Reference, String> {
 }
 
 impl SchemaFileArgs {
+    /// Returns the schema's subject and the subjects that it references.
+    pub(super) fn subjects(&self) -> Vec<String> {
+        self.reference.iter().map(|reference| &reference.subject).chain([&self.subject]).cloned().collect()
+    }
+
     pub(super) fn read(&self) -> Result<NewSchema, Failure> {
         read_schema(&self.file, self.kind, self.reference.clone())
     }
@@ -75,13 +80,6 @@ fn read_text(file: &Path) -> Result<String, Failure> {
         false => std::fs::read_to_string(file).map(|read| text = read),
     };
     read.map(|()| text).map_err(|error| Failure::msg(format!("cannot read {}: {error}", file.display())))
-}
-
-/// Formats a schema for display, pretty-printing JSON.
-pub(super) fn pretty_print(version: &SchemaVersion) -> String {
-    let json = serde_json::from_str::<Value>(&version.text).ok().filter(|_| version.kind != SchemaType::Protobuf);
-    let pretty = json.and_then(|json| serde_json::to_string_pretty(&json).ok());
-    pretty.unwrap_or_else(|| version.text.trim_end().to_owned())
 }
 
 /// Prints all schemas in dependency order, referenced schemas first.

@@ -10,7 +10,6 @@ use record::RecordView;
 use schema_formats::avro::JsonForm;
 use schema_formats::registry::Guid;
 use schema_formats::{Schema, ValidationError, wire_format};
-use serde_json::Value;
 use std::fmt;
 
 /// The key or the value of a record.
@@ -95,18 +94,17 @@ fn payload_to_json(schema: &Schema, payload: &[u8]) -> Result<Vec<u8>, Validatio
 
 /// Encodes JSON text as a key or value that references `schema` by `id`. `header` is the record's schema header.
 fn encode_json(schema: &Schema, id: SchemaId, text: &[u8], header: Option<&[u8]>) -> Result<Vec<u8>, String> {
-    let json: Value = serde_json::from_slice(text).map_err(|error| format!("invalid JSON: {error}"))?;
-    let payload = || match schema {
-        Schema::Json(schema) => schema.validate(&json).map(|()| text.to_vec()),
-        Schema::Avro(_) | Schema::Protobuf(_) => schema.encode(&json, JsonForm::HumanReadable),
-    };
+    let payload = || schema.encode_json_text(text, &[0]);
     let encoded = match id {
         SchemaId::Prefix(id) => payload().map(|payload| wire_format::prefix_with_schema_id(id, &payload)),
         SchemaId::Header(guid) => {
             let header = header.and_then(wire_format::split_header_guid).filter(|(found, _)| *found == guid);
             let (_, indexes) = header.ok_or("the record has no header with this schema's GUID")?;
             match (schema, wire_format::read_message_indexes(indexes)) {
-                (Schema::Protobuf(schema), Some((indexes, _))) => schema.encode(&indexes, &json),
+                // The header holds the message indexes, so remove them from the data.
+                (Schema::Protobuf(_), Some((indexes, _))) => schema
+                    .encode_json_text(text, &indexes)
+                    .map(|data| data[wire_format::encode_message_indexes(&indexes).len()..].to_vec()),
                 _ => payload(),
             }
         }

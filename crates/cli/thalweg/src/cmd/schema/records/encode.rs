@@ -12,7 +12,7 @@ use cli_common::output::Failure;
 use client::Client;
 use record_filter::json;
 use schema_formats::registry::VersionSelector;
-use schema_formats::{Schema, SchemaType};
+use schema_formats::{Schema, SchemaType, wire_format};
 use serde_json::Value;
 use std::borrow::Cow;
 use std::path::Path;
@@ -57,13 +57,11 @@ pub(crate) struct RecordEncoder {
     source: Option<SchemaSource>,
     /// The schemas for the topic's keys and values, indexed by [`Field`].
     schemas: [Option<TopicSchema>; 2],
-    /// Whether the user may not read the `_schemas` topic, so that it is unknown whether the topic has a schema.
-    pub(crate) is_unchecked: bool,
 }
 
 struct TopicSchema {
     subject: String,
-    id: SchemaId,
+    id: i32,
     schema: Arc<Schema>,
     /// Whether an option selected the schema. It then takes precedence over the schema IDs in JSON input.
     is_requested: bool,
@@ -93,10 +91,8 @@ impl EncodeArgs {
         let is_requested = self.key_schema.is_some() || self.value_schema.is_some();
         match tokio::time::timeout(connection.timeout(), source.refresh()).await.map_err(timed_out)? {
             // Brokers return this error whether or not the topic exists, so it must not stop users of clusters that
-            // have ACLs and no registry.
-            Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) && !is_requested => {
-                encoder.is_unchecked = true;
-            }
+            // have ACLs and no registry. A warning would appear on each of their commands, with nothing to fix.
+            Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) && !is_requested => {}
             refreshed => refreshed.map_err(|error| failed(error.to_string()))?,
         }
         for (field, requested) in [(Field::Key, &self.key_schema), (Field::Value, &self.value_schema)] {
@@ -108,8 +104,7 @@ impl EncodeArgs {
                     None => continue,
                 },
             };
-            let id = SchemaId::Prefix(id);
-            let schema = find_schema(&mut source, id).await.map_err(failed)?;
+            let schema = find_schema(&mut source, SchemaId::Prefix(id)).await.map_err(failed)?;
             encoder.schemas[field as usize] =
                 Some(TopicSchema { subject, id, schema, is_requested: requested.is_some() });
         }
@@ -216,18 +211,13 @@ impl RecordEncoder {
 impl TopicSchema {
     /// Encodes text as JSON if it is JSON, and otherwise as a string, so that users can omit the quotes.
     fn encode_text(&self, text: &str) -> Result<Vec<u8>, String> {
-        let as_string = || encode_json(&self.schema, self.id, Value::from(text).to_string().as_bytes(), None);
-        // A JSON Schema that only constrains objects accepts any string, so a malformed object must not become one.
-        let must_be_json = is_object_or_array(text) && self.schema.kind() != SchemaType::Avro;
-        match encode_json(&self.schema, self.id, text.as_bytes(), None) {
-            Err(reason) if !must_be_json => as_string().map_err(|_| reason),
-            encoded => encoded,
-        }
+        let payload = self.schema.encode_user_text(text, &[0]).map_err(|reason| reason.0)?;
+        Ok(wire_format::prefix_with_schema_id(self.id, &payload))
     }
 
     /// Encodes a JSON value. A string may also contain JSON, as in the output of `consume --raw`.
     fn encode_json(&self, json: &[u8]) -> Result<Vec<u8>, String> {
-        let as_written = || encode_json(&self.schema, self.id, json, None);
+        let as_written = || encode_json(&self.schema, SchemaId::Prefix(self.id), json, None);
         match json::unquote(json) {
             _ if !json.starts_with(b"\"") => as_written(),
             text if is_object_or_array(&text) => self.encode_text(&text),

@@ -5,18 +5,15 @@ use crate::cmd::schema::write_registry_change;
 use clap::Args;
 use cli_common::options::ConnectionArgs;
 use cli_common::output::Failure;
-use client::{Client, Isolation};
-use schema_formats::registry::{NewSchema, RegistryChange, RegistryState, VersionSelector};
+use client::Client;
+use schema_formats::registry::{NewSchema, RegistryChange, VersionSelector};
 use schema_formats::{Schema, SchemaType};
-use schema_registry::{RegistryClient, SCHEMAS_TOPIC};
+use schema_registry::{RegistryClient, SchemaSnapshot};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use types::ErrorCode;
 
 /// Maximum number of cached schemas.
 const MAX_CACHED_SCHEMAS: usize = 10_000;
-/// The ListOffsets timestamp for the end of a partition.
-const LATEST_TIMESTAMP: i64 = -1;
 
 #[derive(Args, Clone, Default)]
 pub(super) struct RegistryArgs {
@@ -33,11 +30,10 @@ pub(super) struct SchemaSource {
 
 enum Registry {
     Http(RegistryClient),
-    /// The `_schemas` topic, as it was read up to `end_offset`.
+    /// The `_schemas` topic, as it was last read.
     Topic {
         client: Client,
-        state: Box<RegistryState>,
-        end_offset: i64,
+        snapshot: Box<SchemaSnapshot>,
     },
 }
 
@@ -48,7 +44,7 @@ impl SchemaSource {
         let config = |name: &str| settings.get(name).map(str::to_owned);
         let registry = match args.schema_registry.as_deref().or_else(|| settings.get("schema.registry.url")) {
             Some(url) => Registry::Http(RegistryClient::new(url, &config).map_err(Failure::msg)?),
-            None => Registry::Topic { client: client.clone(), state: Box::default(), end_offset: 0 },
+            None => Registry::Topic { client: client.clone(), snapshot: Box::default() },
         };
         Ok(SchemaSource { registry, cache: BTreeMap::new() })
     }
@@ -59,17 +55,8 @@ impl SchemaSource {
 
     /// Reads the `_schemas` topic again if it has grown. Does nothing for an HTTP registry.
     pub(super) async fn refresh(&mut self) -> Result<(), client::Error> {
-        let Registry::Topic { client, state, end_offset } = &mut self.registry else { return Ok(()) };
-        match client.refresh_topic(SCHEMAS_TOPIC, false).await {
-            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => return Ok(()),
-            described => described?,
-        };
-        let (end, _) = client.list_offset(SCHEMAS_TOPIC, 0, LATEST_TIMESTAMP, Isolation::ReadCommitted).await?;
-        if end != *end_offset {
-            **state = schema_registry::load_schemas(client).await?;
-            *end_offset = end;
-        }
-        Ok(())
+        let Registry::Topic { client, snapshot } = &mut self.registry else { return Ok(()) };
+        snapshot.refresh(client).await.map(drop)
     }
 
     /// Empties the cache if it is full.
@@ -91,7 +78,8 @@ impl SchemaSource {
         let found = match (&self.registry, id) {
             (Registry::Http(registry), SchemaId::Prefix(id)) => registry.schema_by_id(id).await?,
             (Registry::Http(registry), SchemaId::Header(guid)) => registry.schema_by_guid(guid).await?,
-            (Registry::Topic { state, .. }, id) => {
+            (Registry::Topic { snapshot, .. }, id) => {
+                let state = &snapshot.state;
                 // These lookups fail only if the schema is not registered.
                 let version = match id {
                     SchemaId::Prefix(id) => state.schema_by_id(id, None).ok(),
@@ -107,7 +95,7 @@ impl SchemaSource {
     pub(super) fn subject_for_topic(&self, topic: &str, field: &str) -> String {
         match &self.registry {
             Registry::Http(_) => format!("{topic}-{field}"),
-            Registry::Topic { state, .. } => state.subject_for_topic(topic, field),
+            Registry::Topic { snapshot, .. } => snapshot.state.subject_for_topic(topic, field),
         }
     }
 
@@ -115,7 +103,9 @@ impl SchemaSource {
     pub(super) async fn version_id(&self, subject: &str, version: VersionSelector) -> Result<Option<i32>, String> {
         match &self.registry {
             Registry::Http(registry) => registry.version_id(subject, version).await,
-            Registry::Topic { state, .. } => Ok(state.find_version(subject, version, false).ok().map(|found| found.id)),
+            Registry::Topic { snapshot, .. } => {
+                Ok(snapshot.state.find_version(subject, version, false).ok().map(|found| found.id))
+            }
         }
     }
 

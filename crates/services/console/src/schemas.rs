@@ -1,0 +1,140 @@
+//! Schema endpoints: subjects, versions, diffs, compatibility and changes.
+//!
+//! As in the schema registry, the service's own client reads and writes the `_schemas` topic, and each request is first
+//! authorized for the user. Both use the registry's rules: a request is translated to the equivalent call of the
+//! registry's REST API, whose permissions are checked and audited.
+
+mod changes;
+mod views;
+
+use crate::query::{Query, read_json_body};
+use crate::response::{HandlerResult, HttpError, ok_json_response};
+use crate::{ConsoleService, UserContext, produce};
+use client::Error;
+use http_server::Request;
+use schema_formats::data::SchemaRecordDecoder;
+use schema_formats::registry::RegistryState;
+use schema_formats::rest::{self, RequiredPermission, percent_encode};
+use schema_registry::{SCHEMAS_TOPIC, SchemaSnapshot, SchemaStore};
+use serde_json::Value;
+use std::cell::OnceCell;
+use std::net::IpAddr;
+use std::time::Duration;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+pub(crate) use views::describe_record_schema;
+
+/// Timeout for reading the whole `_schemas` topic.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The console's access to the `_schemas` topic.
+#[derive(Default)]
+pub(crate) struct SchemaAccess {
+    /// The lock makes concurrent requests share one reload.
+    snapshot: Mutex<SchemaSnapshot>,
+    /// The writer. It is opened for the first change, because opening it creates the topic.
+    store: OnceCell<SchemaStore>,
+}
+
+impl ConsoleService {
+    /// Returns the current schemas, and updates the record decoder if they have changed.
+    pub(crate) async fn read_schemas(&self) -> Result<SchemaSnapshot, HttpError> {
+        let client = self.service_client().await?;
+        let mut snapshot = self.schemas.snapshot.lock().await;
+        let refreshed = tokio::time::timeout(LOAD_TIMEOUT, snapshot.refresh(client)).await;
+        self.schemas_read.set(Some(Instant::now()));
+        let failed = |error: Error| {
+            let message = format!("the console's own Kafka client cannot read {SCHEMAS_TOPIC}: {error}");
+            HttpError::new(HttpError::from(error).status(), message)
+        };
+        let timed_out = |_| HttpError::new(503, format!("timed out reading {SCHEMAS_TOPIC}"));
+        if refreshed.map_err(timed_out)?.map_err(failed)? {
+            let state = &snapshot.state;
+            let has_contexts = state.contexts_json().as_array().is_some_and(|contexts| contexts.len() > 1);
+            self.has_schemas.set(has_contexts || state.highest_id(None) > 0);
+            *self.reader.borrow_mut() = SchemaRecordDecoder::new(state.clone());
+        }
+        Ok(snapshot.clone())
+    }
+}
+
+/// One user's request, and the schemas against which it is authorized and answered.
+struct SchemaRequest<'a> {
+    service: &'a ConsoleService,
+    ctx: &'a UserContext,
+    client_ip: IpAddr,
+    state: RegistryState,
+    has_foreign_writer: bool,
+}
+
+/// A call of the schema registry's REST API.
+struct RestCall {
+    method: &'static str,
+    path: String,
+    query: &'static str,
+    body: String,
+}
+
+impl RestCall {
+    fn new(method: &'static str, segments: &[&str], body: &Value) -> RestCall {
+        let path = segments.iter().flat_map(|segment| ["/".to_owned(), percent_encode(segment).to_string()]).collect();
+        RestCall { method, path, query: "", body: if body.is_null() { String::new() } else { body.to_string() } }
+    }
+
+    fn request(&self) -> rest::Request<'_> {
+        let RestCall { method, path, query, body } = self;
+        rest::Request { method, path, query, body: body.as_bytes(), ..rest::Request::default() }
+    }
+}
+
+impl SchemaRequest<'_> {
+    /// Checks and audits the permissions that the registry requires for `call`.
+    async fn authorize(&self, call: &RestCall) -> Result<(), HttpError> {
+        let mut needed = RequiredPermission::for_path(&self.state, &call.request());
+        needed.extend(RequiredPermission::for_body(&self.state, &call.request()));
+        Ok(self.ctx.user.check_permissions(self.client_ip, &needed).await?)
+    }
+
+    /// Returns whether the registry would let the user call this path. Nothing is audited.
+    async fn is_allowed(&self, method: &'static str, segments: &[&str]) -> Result<bool, HttpError> {
+        let call = RestCall::new(method, segments, &Value::Null);
+        has_permissions(self.ctx, &RequiredPermission::for_path(&self.state, &call.request())).await
+    }
+}
+
+async fn has_permissions(ctx: &UserContext, needed: &[RequiredPermission]) -> Result<bool, HttpError> {
+    for one in needed {
+        if !ctx.user.has_permission(one).await? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Handles a request below `/api/schemas`.
+pub(crate) async fn route(
+    service: &ConsoleService,
+    ctx: &UserContext,
+    path: &[&str],
+    mut request: Request,
+) -> HandlerResult {
+    let (query, client_ip) = (Query::parse(&request.query), request.client_ip);
+    if let ["topics", topic] = path {
+        return produce::describe_topic_schemas(service, ctx, client_ip, topic).await;
+    }
+    let SchemaSnapshot { state, has_foreign_writer, .. } = service.read_schemas().await?;
+    let schemas = SchemaRequest { service, ctx, client_ip, state, has_foreign_writer };
+    let body = read_json_body(&mut request).await?;
+    let response = match (request.method.as_str(), path) {
+        ("GET", []) => schemas.list_subjects().await,
+        ("GET", ["subjects", subject]) => schemas.describe_subject(subject, &query).await,
+        ("GET", ["subjects", subject, "diff"]) => schemas.diff(subject, &query).await,
+        ("POST", ["compatibility"]) => schemas.set_compatibility(None, &body).await,
+        ("POST", ["subjects", subject, "compatibility"]) => schemas.set_compatibility(Some(subject), &body).await,
+        ("POST", ["subjects", subject, "check"]) => schemas.check_compatibility(subject, &body).await,
+        ("POST", ["subjects", subject, "versions"]) => schemas.register(subject, &body).await,
+        ("DELETE", ["subjects", subject, version @ ..]) => schemas.delete(subject, version, &query).await,
+        _ => Err(HttpError::new(404, "unknown endpoint: see /api/openapi.json")),
+    };
+    Ok(ok_json_response(&response?))
+}
