@@ -92,8 +92,8 @@ impl Admin {
     /// # Errors
     /// Fails if the broker rejects the request.
     pub async fn scram_users(&self) -> Result<Vec<(String, Vec<String>)>, Error> {
-        let request =
-            DescribeUserScramCredentialsRequest { users: None, ..DescribeUserScramCredentialsRequest::default() };
+        // Both null and an empty list select all users, but Kafka reports a denial only for the empty list.
+        let request = DescribeUserScramCredentialsRequest { users: Some(Vec::new()), ..Default::default() };
         let context = "cannot list users";
         let mechanism = |info: &CredentialInfo| match info.mechanism {
             1 => "SCRAM-SHA-256".to_owned(),

@@ -5,16 +5,15 @@ use super::{Admin, ProducerDescription};
 use crate::client::PoolId;
 use crate::coordinator::CoordinatorKind;
 use crate::error::Error;
-use crate::{Producer, ProducerOptions, TransactionOptions};
 use protocol::messages::describe_producers_request::{DescribeProducersRequest, TopicRequest};
 use protocol::messages::describe_transactions_request::DescribeTransactionsRequest;
+use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use protocol::messages::list_transactions_request::ListTransactionsRequest;
 use protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
 };
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 use types::ErrorCode;
 
 /// An entry in a transaction listing.
@@ -140,11 +139,19 @@ impl Admin {
     /// Returns TRANSACTIONAL_ID_NOT_FOUND if the ID is unknown. Fails if this client may not write to the ID.
     pub async fn terminate_transaction(&self, id: &str) -> Result<(), Error> {
         // Describe the ID first, because initializing a producer with an unknown ID would create it.
-        let timeout_ms = self.describe_transaction(id).await?.timeout_ms;
-        let timeout = Duration::from_millis(timeout_ms.max(1).unsigned_abs().into());
-        let transactional = Some(TransactionOptions { id: id.to_owned(), timeout });
-        Producer::new(self.client.clone(), ProducerOptions { transactional, ..ProducerOptions::default() }).await?;
-        Ok(())
+        let request = InitProducerIdRequest {
+            transactional_id: Some(Cow::Borrowed(id)),
+            transaction_timeout_ms: self.describe_transaction(id).await?.timeout_ms,
+            ..InitProducerIdRequest::default()
+        };
+        let context = format!("cannot abort the transaction of transactional ID {id}");
+        // The coordinator responds with CONCURRENT_TRANSACTIONS, which is retried, until the abort is complete.
+        let attempt = async || {
+            let node = self.client.find_coordinator(CoordinatorKind::Transactions, id).await?;
+            let frame = self.client.send(&self.client.channel(PoolId::SHARED, node).await?, &request).await?;
+            Error::check_error_code(&*context, frame.decode()?.error_code, None)
+        };
+        self.client.with_retries(&context, attempt).await
     }
 
     /// Returns the partitions for which their leaders report no open transaction, with one request per leader.
