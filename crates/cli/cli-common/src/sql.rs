@@ -14,7 +14,7 @@ const SQL_EXECUTABLE_NAME: &str = "thalweg-sql";
 
 /// The launch setting with the secret that lets a node's console forward a user's address to the node's SQL server.
 pub const FORWARDING_SECRET_SETTING: &str = "sql.forwarding.secret";
-/// The maximum number of rows that the console sends to the browser.
+/// The maximum number of rows of a bounded query that the console sends to the browser.
 pub const CONSOLE_ROWS_MAX: usize = 10_000;
 /// The console's error for a statement that it cannot run by itself.
 pub const NO_SQL_SERVER: &str =

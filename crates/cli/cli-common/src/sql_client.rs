@@ -1,4 +1,4 @@
-//! The client of the SQL server's `POST /statement` endpoint, used by the shell and the console.
+//! The client of the SQL server's HTTP API, used by the shell and the console.
 
 mod discovery;
 
@@ -92,6 +92,17 @@ impl SqlServer {
         let mut lines = LineReader { body, buffer: LineBuffer::default(), line_bytes_max };
         let header = lines.next().await.map_err(StatementError::new)?;
         Ok(StatementResponse { header: parse_object(&header).map_err(StatementError::new)?, lines })
+    }
+
+    /// Runs statements that return no rows, such as `SHOW QUERIES`, with `POST /ksql`. Returns an array with ksqlDB's
+    /// JSON object for each statement.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server is unreachable or rejects a statement.
+    pub async fn list(&self, statements: &str) -> Result<Value, StatementError> {
+        let body = self.send(Method::POST, "/ksql", serde_json::json!({"ksql": statements}).to_string()).await?;
+        serde_json::from_str(&self.read_all(body).await?).map_err(|error| self.error(invalid_response(error)))
     }
 
     /// Returns the ID of the Kafka cluster that the server belongs to. It is empty if the server does not know it yet.

@@ -60,9 +60,9 @@ async fn execute_statement(mut session: Session, statement: &str) -> Result<(), 
     match session.execute(statement).await? {
         StatementResult::Rows(query) => {
             write_json_line(&json!({"topics": query.topics()}))?;
-            let mut rows = JsonRowWriter::new(&query.columns())?;
+            let mut rows = JsonRowWriter::new(&query.columns(), query.is_continuous())?;
             let warnings = match query.run(&mut rows).await {
-                Err(Error::Disconnected) if rows.count >= CONSOLE_ROWS_MAX => vec![console_row_limit_warning()],
+                Err(Error::Disconnected) if rows.is_full() => vec![console_row_limit_warning()],
                 result => result?,
             };
             warnings.iter().try_for_each(|warning| write_json_line(&json!({"warning": warning})))
@@ -84,27 +84,36 @@ fn write_json_line(line: &Json) -> Result<(), Error> {
     output::print_json_line(line).map_err(|_| Error::Disconnected)
 }
 
-/// Writes the rows of a query result as JSON, with each value formatted as text.
+/// Writes the rows of a query result as JSON, with each value other than `NULL` formatted as text.
 struct JsonRowWriter {
     types: Vec<Type>,
+    is_continuous: bool,
     count: usize,
 }
 
 impl JsonRowWriter {
-    fn new(columns: &[(String, Type)]) -> Result<JsonRowWriter, Error> {
+    fn new(columns: &[(String, Type)], is_continuous: bool) -> Result<JsonRowWriter, Error> {
         let (names, types): (Vec<String>, Vec<Type>) = columns.iter().cloned().unzip();
-        write_json_line(&json!({"columns": names})).map(|()| JsonRowWriter { types, count: 0 })
+        let type_names: Vec<String> = types.iter().map(Type::to_string).collect();
+        write_json_line(&json!({"columns": names, "types": type_names, "is_continuous": is_continuous}))?;
+        Ok(JsonRowWriter { types, is_continuous, count: 0 })
+    }
+
+    fn is_full(&self) -> bool {
+        !self.is_continuous && self.count >= CONSOLE_ROWS_MAX
     }
 }
 
 impl RowSink for JsonRowWriter {
     fn push(&mut self, row: &[Value]) -> Result<(), Error> {
-        if self.count >= CONSOLE_ROWS_MAX {
+        if self.is_full() {
             return Err(Error::Disconnected);
         }
         self.count += 1;
-        let texts: Vec<String> =
-            row.iter().zip(&self.types).map(|(value, data_type)| sql_planner::to_text(value, data_type)).collect();
+        let text = |(value, data_type): (&Value, &Type)| {
+            (!matches!(value, Value::Null)).then(|| sql_planner::to_text(value, data_type))
+        };
+        let texts: Vec<Option<String>> = row.iter().zip(&self.types).map(text).collect();
         write_json_line(&json!({"row": texts}))
     }
 

@@ -19,7 +19,7 @@ const BUNDLES = {
   "icons.js": `export { ${ICONS} } from "lucide";`,
   "dagre.js": `export { Graph, layout } from "@dagrejs/dagre";`,
   "codemirror.js": `
-    export { acceptCompletion, autocompletion, closeBrackets, closeBracketsKeymap } from "@codemirror/autocomplete";
+    export { acceptCompletion, autocompletion, closeBrackets, closeBracketsKeymap, closeCompletion } from "@codemirror/autocomplete";
     export { defaultKeymap, history, historyKeymap } from "@codemirror/commands";
     export { SQLDialect } from "@codemirror/lang-sql";
     export { HighlightStyle, bracketMatching, syntaxHighlighting } from "@codemirror/language";

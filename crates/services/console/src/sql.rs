@@ -1,10 +1,13 @@
 //! SQL in the console. The binary that starts the console provides the SQL engine.
 
+mod catalog;
+
 use crate::masking::MaskingRules;
 use crate::query::{Query, read_json_body};
 use crate::response::{HandlerResult, HttpError, NDJSON_CONTENT_TYPE};
 use crate::{ConsoleService, UserContext};
 use auth::Credentials;
+use catalog::Catalog;
 use client::Client;
 use http_server::{Body, BodySender, Request, Response};
 use serde_json::{Value, json};
@@ -41,22 +44,49 @@ pub struct SqlRequest {
 /// The future that executes a SQL statement. If it fails, the error message is shown to the user.
 pub type StatementFuture = Pin<Box<dyn Future<Output = std::io::Result<()>>>>;
 
-/// A SQL engine. It streams a statement's results as JSON lines: first `{"columns": [..]}`, then one `{"row": [..]}`
-/// per row, with each value as a string. A statement without rows returns `{"message": "..", "settings": {..}}`. Each
-/// warning follows as `{"warning": ".."}`.
+/// The future of [`SqlExecutor::list`].
+pub type ListingFuture = Pin<Box<dyn Future<Output = std::io::Result<Option<Value>>>>>;
+
+/// A SQL engine. It streams a statement's results as JSON lines: first `{"columns": [..]}`, which for a query also has
+/// `types` and `is_continuous`, then one `{"row": [..]}` per row, with each value as a string or null. A statement
+/// without rows returns `{"message": "..", "settings": {..}}`. Each warning follows as `{"warning": ".."}`.
 pub trait SqlExecutor: Send + Sync + fmt::Debug {
     /// Starts executing a statement. Stops early if the client disconnects.
     fn execute(&self, request: SqlRequest, lines: BodySender) -> StatementFuture;
+
+    /// Sends `SHOW` statements to the SQL server, and returns the response of ksqlDB's `POST /ksql`. Returns `None` if
+    /// the cluster has no SQL server.
+    fn list(&self, request: SqlRequest) -> ListingFuture;
 }
 
-pub(crate) async fn execute(
+fn executor(service: &ConsoleService) -> Result<&dyn SqlExecutor, HttpError> {
+    service.settings.sql.as_deref().ok_or_else(|| HttpError::new(501, "this console does not provide SQL"))
+}
+
+/// Handles a request for `/api/sql`, followed by the segments in `path`.
+pub(crate) async fn route(
+    service: &ConsoleService,
+    ctx: &UserContext,
+    credentials: Option<Credentials>,
+    path: &[&str],
+    request: Request,
+) -> HandlerResult {
+    let host = request.client_ip;
+    match path {
+        [] => execute(service, ctx, credentials, request).await,
+        ["catalog"] => Catalog::load(service, ctx, credentials, host).await?.sources_response(ctx).await,
+        ["queries"] => Catalog::load(service, ctx, credentials, host).await?.queries_response(ctx).await,
+        _ => Err(HttpError::new(404, "unknown endpoint: see /api/openapi.json")),
+    }
+}
+
+async fn execute(
     service: &ConsoleService,
     ctx: &UserContext,
     credentials: Option<Credentials>,
     mut request: Request,
-    query: &Query,
 ) -> HandlerResult {
-    let sql = service.settings.sql.as_ref().ok_or_else(|| HttpError::new(501, "this console does not provide SQL"))?;
+    let (sql, query) = (executor(service)?, Query::parse(&request.query));
     let is_get = request.method == "GET";
     let body = if is_get { json!({"statement": query.get("statement")}) } else { read_json_body(&mut request).await? };
     let statement = body["statement"].as_str().ok_or_else(|| HttpError::bad_request("`statement` is missing"))?;

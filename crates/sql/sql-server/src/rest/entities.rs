@@ -73,6 +73,7 @@ fn query_errors_json(state: &QueryState) -> Json {
 fn query_summary_json(session: &Session, query: &StoredQuery, state: &QueryState) -> Json {
     json!({
         "queryString": query.statement,
+        "sources": query.reads,
         "sinks": [query.into],
         "sinkKafkaTopics": [query.topic],
         "id": query.id,
@@ -153,6 +154,7 @@ fn source_info(source: &Source) -> Json {
         "keyFormat": key,
         "valueFormat": value,
         "isWindowed": source.windowing().is_some(),
+        "isView": source.is_view,
     })
 }
 

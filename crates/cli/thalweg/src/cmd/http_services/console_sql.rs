@@ -7,11 +7,12 @@ use cli_common::output::Failure;
 use cli_common::sql::{ConsoleCredentials, ConsoleStatement, NO_SQL_SERVER};
 use cli_common::sql_client::strings;
 use config::Properties;
-use console::{MaskingRules, SqlExecutor, SqlRequest, StatementFuture};
+use console::{ListingFuture, MaskingRules, SqlExecutor, SqlRequest, StatementFuture};
 use http_server::BodySender;
 use serde_json::Value;
 use std::process::Stdio;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
 use std::{fmt, io};
 use supervisor::ClusterAccess;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -23,6 +24,7 @@ const MAX_CONCURRENT_STATEMENTS: usize = 16;
 const MAX_STATEMENTS_PER_USER: usize = 4;
 /// The memory limit of one statement's process, unless that is more than a quarter of the available memory.
 const MEMORY_BYTES_MAX: usize = 512 << 20;
+const LISTING_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct ConsoleSqlExecutor {
     locator: Arc<SqlServerLocator>,
@@ -76,6 +78,20 @@ impl SqlExecutor for ConsoleSqlExecutor {
                 Some(server) => console_sql_server::execute(&server, &request, &lines).await,
                 None if request.is_read_only => execute_in_process(access, request, &lines).await,
                 None => Err(io::Error::other(NO_SQL_SERVER)),
+            }
+        })
+    }
+
+    fn list(&self, request: SqlRequest) -> ListingFuture {
+        let locator = Arc::clone(&self.locator);
+        Box::pin(async move {
+            let Some(server) = locator.locate(&request).await.map_err(to_io_error)? else { return Ok(None) };
+            match tokio::time::timeout(LISTING_TIMEOUT, server.list(&request.statement)).await {
+                Ok(listings) => listings.map(Some).map_err(|error| io::Error::other(error.message)),
+                Err(_) => Err(io::Error::other(format!(
+                    "SQL server {} did not respond within {LISTING_TIMEOUT:?}; check its log",
+                    server.url()
+                ))),
             }
         })
     }

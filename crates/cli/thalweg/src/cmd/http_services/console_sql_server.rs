@@ -3,7 +3,7 @@
 use auth::Secret;
 use cli_common::output::Failure;
 use cli_common::sql::{CONSOLE_ROWS_MAX, FORWARDING_SECRET_SETTING, console_row_limit_warning};
-use cli_common::sql_client::{ResultPart, SqlServer, StatementResponse, find_server, strings, text_cells};
+use cli_common::sql_client::{ResultPart, SqlServer, StatementResponse, find_server, strings};
 use config::Properties;
 use console::{MaskingRules, SqlRequest};
 use http_server::BodySender;
@@ -75,17 +75,19 @@ pub(super) async fn execute(server: &SqlServer, request: &SqlRequest, lines: &Bo
     let mut response = start(server, &body).await?;
     check_topics(&strings(&response.header["topics"]), &request.masks)?;
     let send = async |line: Value| lines.send(format!("{line}\n").into()).await.map_err(io::Error::other);
+    let is_continuous = response.header["queryId"].is_string();
     if let Some(columns) = response.header.get("columnNames") {
-        send(json!({"columns": columns})).await?;
+        let types = &response.header["columnTypes"];
+        send(json!({"columns": columns, "types": types, "is_continuous": is_continuous})).await?;
     }
     let mut row_count = 0;
     let end = loop {
         match response.next_part().await.map_err(io::Error::other)? {
-            ResultPart::Row(_) if row_count == CONSOLE_ROWS_MAX => {
+            ResultPart::Row(_) if !is_continuous && row_count == CONSOLE_ROWS_MAX => {
                 break json!({"warnings": [console_row_limit_warning()]});
             }
             ResultPart::Row(row) => {
-                let cells = text_cells(&row).map_err(io::Error::other)?;
+                let cells: Vec<Option<String>> = serde_json::from_str(&row)?;
                 send(json!({"row": cells})).await?;
             }
             ResultPart::Data(_) => return Err(io::Error::other("the console cannot save files; use `thalweg sql`")),
