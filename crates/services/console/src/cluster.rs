@@ -108,7 +108,10 @@ fn quorum_json(found: &QuorumDescription) -> Value {
 
 fn health_problems(health: &client::ClusterHealth) -> Value {
     let findings = client::HealthFinding::group(&health.problems);
-    let finding = |one: &client::HealthFinding| json!({"severity": one.severity.label(), "subject": one.subject, "reason": one.text(), "fix": one.fix});
+    let finding = |one: &client::HealthFinding| {
+        let (severity, reason) = (one.severity.label(), one.text());
+        json!({"severity": severity, "subject": one.subject, "reason": reason, "fix": one.fix})
+    };
     json!({
         "count": findings.len(), "listed": findings.iter().take(MAX_LISTED_FINDINGS).map(finding).collect::<Vec<_>>(),
         "brokers": health.brokers, "topics": health.topics, "partitions": health.partitions,

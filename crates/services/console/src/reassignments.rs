@@ -144,7 +144,8 @@ pub(crate) async fn plan_reassignment(ctx: &UserContext, query: &Query) -> Handl
     };
     let one = |one: &PlannedReassignment| {
         json!({
-            "topic": one.current.topic, "partition": one.current.partition, "from": one.current.replicas, "to": one.target_replicas,
+            "topic": one.current.topic, "partition": one.current.partition, "from": one.current.replicas,
+            "to": one.target_replicas,
             "new_replicas": one.added_replicas().count(), "bytes": bytes_to_copy(one), "reason": one.reason.to_string(),
         })
     };

@@ -108,13 +108,12 @@ async function brokerConfigs() {
   await inDialog("1048588");
   await confirm("Save");
   await until("broker 3 has the cluster-wide value", async () => (await maxBytes(3)) === "2000000");
-  await page.goto(`${base}/cluster/configs?broker=2`);
+  await page.goto(`${base}/cluster/configs?broker=2&filter=max.bytes`);
   await edit("3000000");
   await confirm("Save");
   await until("only broker 2 has its own value", async () => (await maxBytes(2)) === "3000000" && (await maxBytes(1)) === "2000000");
   await page.getByRole("button", { name: "Reset message.max.bytes" }).waitFor();
-  ensure(!(await page.getByRole("button", { name: "Edit node.id" }).count()), "a static config is editable");
-  await page.getByRole("searchbox").fill("max.bytes");
+  await page.locator('tr[data-key="socket.request.max.bytes"]').getByText("static").waitFor();
   await check("cluster-configs");
   await open("Reset message.max.bytes");
   await inDialog("2000000");
@@ -287,6 +286,27 @@ async function permissions() {
   const { configs } = await send(admin, "GET", "cluster/configs/1");
   ensure(configs.some((config) => config.is_secret) && !JSON.stringify(configs).includes("a:dmin"), "a secret is visible");
   ensure((await send(admin, "GET", "topics/payments/tiers")).is_available === false, "a node without a store offers tiered storage");
+
+  const acl = { type: "TOPIC", name: "payments", pattern: "LITERAL", principal: "User:alice", host: "*", operation: "READ", permission: "ALLOW" };
+  await send(admin, "POST", "access/acls", { add: [acl] });
+  await until("alice can see the topic", async () => (await send(alice, "GET", "topics/payments")).httpStatus === 200);
+  const topic = await send(alice, "GET", "topics/payments");
+  ensure(topic.configs.error_message && topic.partitions[0].bytes === null, `a reader sees configs or sizes: ${JSON.stringify(topic)}`);
 }
 
-await run(createData, topicSettings, brokerConfigs, partitionsAndDeletion, manualMoves, plans, tieredStorage, readOnlyMode, permissions);
+async function offlineBroker() {
+  console.log("kill broker 3");
+  allowFailedRequests();
+  const isFenced = ({ brokers }) => brokers?.[2].is_online === false;
+  await until("broker 3 is fenced", async () => isFenced(await api(`${base}/api/cluster`)));
+  await page.goto(`${base}/cluster`);
+  await waitForText("2 of 3");
+  await waitForText("Suggested action");
+  await check("the cluster with an offline broker");
+  await page.goto(`${base}/topics/clicks/partitions`);
+  await waitForText("3 out of sync");
+  await waitForText("under-replicated");
+  await check("a topic with an offline replica");
+}
+
+await run(createData, topicSettings, brokerConfigs, partitionsAndDeletion, manualMoves, plans, tieredStorage, readOnlyMode, permissions, offlineBroker);

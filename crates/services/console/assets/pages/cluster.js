@@ -4,7 +4,7 @@ import { get, path, post } from "../lib/api.js";
 import { openDialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { UNKNOWN, count, duration, plural, size } from "../lib/format.js";
-import { badge, bar, button, callout, card, details, grid, loading, pageHeader, select, simpleTable, stats, tabs } from "../lib/ui.js";
+import { badge, bar, button, callout, card, grid, loading, pageHeader, select, simpleTable, stats, tabs } from "../lib/ui.js";
 import { configTable, unavailable } from "./configs.js";
 import { openPlanDialog, reassignmentsTab } from "./reassignments.js";
 
@@ -66,7 +66,7 @@ function brokersTab(page, state) {
           subtitle: quorum.voters && `Leader epoch ${quorum.epoch}, high watermark ${count(quorum.committed)}`,
           flush: Boolean(quorum.voters),
         }, unavailable(quorum) ?? quorumTable(quorum)),
-        card({ title: "Feature levels" }, unavailable(features) ?? details(features.map(({ name, level }) => [name, String(level)])))),
+        card({ title: "Feature levels", flush: !features.error_message }, unavailable(features) ?? featureTable(features))),
     ];
   };
 }
@@ -74,9 +74,10 @@ function brokersTab(page, state) {
 function keyFigures({ brokers, partitions, quorum, electable }) {
   const online = brokers.filter((broker) => broker.is_online);
   const dirs = online.flatMap((broker) => (broker.log_dirs.error_message ? [] : broker.log_dirs));
+  const controller = Number.isInteger(quorum.leader) ? `Node ${quorum.leader}` : UNKNOWN;
   return stats([
     { label: "Brokers online", value: `${online.length} of ${brokers.length}`, tone: online.length < brokers.length ? "bad" : null },
-    { label: "Active controller", value: Number.isInteger(quorum.leader) ? `Node ${quorum.leader}` : UNKNOWN, hint: quorum.voters && plural(quorum.voters.length, "voter") },
+    { label: "Active controller", value: controller, hint: quorum.voters && plural(quorum.voters.length, "voter") },
     { label: "Partitions", value: count(partitions), hint: electable ? `${count(electable)} not on the preferred leader` : null },
     { label: "Replicas", value: count(brokers.reduce((sum, broker) => sum + broker.replicas, 0)) },
     { label: "Log size", value: size(dirs.length ? dirs.reduce((sum, dir) => sum + dir.bytes, 0) : null), hint: "All replicas" },
@@ -95,12 +96,14 @@ function disk(dir) {
     `${size(dir.bytes)} of logs`,
     dir.disk !== null && h("span.muted", null, `, ${size(dir.free)} free`),
   ];
-  return h("div.log-dir", null, h("p", null, dir.error ? badge(`offline: ${dir.error}`, "bad") : usage()), h("p.muted", { title: dir.path }, dir.path));
+  return h("div.log-dir", null,
+    h("p", null, dir.error ? badge(`offline: ${dir.error}`, "bad") : usage()), h("p.muted", { title: dir.path }, dir.path));
 }
 
 function brokerTable(page, brokers) {
   const actions = ({ id }) => [
-    !page.session.read_only && brokers.length > 1 && button("Drain", { icon: "LogOut", small: true, "aria-label": `Drain broker ${id}`, onclick: () => openPlanDialog(page, id) }),
+    !page.session.read_only && brokers.length > 1
+      && button("Drain", { icon: "LogOut", small: true, "aria-label": `Drain broker ${id}`, onclick: () => openPlanDialog(page, id) }),
     button(`Configs of broker ${id}`, { icon: "Settings", iconOnly: true, small: true, href: `/cluster/configs?broker=${id}` }),
   ];
   const disks = ({ log_dirs: dirs }) => (dirs.error_message ? h("span.muted", null, dirs.error_message) : dirs.map(disk));
@@ -120,6 +123,11 @@ function brokerTable(page, brokers) {
       { name: "Actions", kind: "row-actions", render: actions },
     ],
   });
+}
+
+function featureTable(features) {
+  const columns = [{ name: "Feature", render: (item) => item.name }, { name: "Level", kind: "number", render: (item) => String(item.level) }];
+  return simpleTable({ label: "Feature levels", rows: features, columns });
 }
 
 function quorumTable({ leader, voters, observers }) {
@@ -155,7 +163,8 @@ function configsTab(page, state) {
   });
   return () => {
     const options = [["default", "Cluster-wide"], ...state.cluster.brokers.map(({ id }) => [id, `Broker ${id}`])];
-    const scope = select(options, { "aria-label": "Scope", value: broker, onchange: (event) => page.go(`/cluster/configs?broker=${event.target.value}`) });
+    const scope = select(options,
+      { "aria-label": "Scope", value: broker, onchange: (event) => page.go(`/cluster/configs?broker=${event.target.value}`) });
     return configs ? table(configs, scope) : [h("div.tools", null, scope), loading(page)];
   };
 }

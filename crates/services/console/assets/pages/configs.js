@@ -23,15 +23,20 @@ export function withUnit(name, value) {
   const number = Number(value);
   if (!(number >= 1000) || number > Number.MAX_SAFE_INTEGER) return null;
   if (name.endsWith(".ms")) return duration(number / 1000);
-  if (name.endsWith(".bytes.per.second")) return `${size(number)}/s`;
-  return name.endsWith(".bytes") ? size(number) : null;
+  const binary = SIZE_UNITS.findLast(([factor, label]) => label.endsWith("iB") && number % factor === 0);
+  const bytes = binary && number / binary[0] < 1000 ? `${number / binary[0]} ${binary[1]}` : size(number);
+  if (name.endsWith(".bytes.per.second")) return `${bytes}/s`;
+  return name.endsWith(".bytes") ? bytes : null;
 }
+
+/** Renders a name that can wrap after its dots. */
+const configName = ({ name }) => h("code.config-name", null, name.split(/(?<=\.)/).map((part) => [part, h("wbr")]));
 
 function renderValue(config, value) {
   if (config.is_secret) return h("em", null, "hidden");
   if (value === null || value === "") return h("em", null, value === null ? "not set" : "empty");
   const readable = withUnit(config.name, value);
-  return [h("code", null, value), readable && h("span.muted", null, ` (${readable})`)];
+  return [h("code", null, value), readable && [" ", h("span.muted.unit", null, `(${readable})`)]];
 }
 
 /** Renders a number with a choice of units for a duration or size config. Read it with `readQuantity`. */
@@ -41,7 +46,8 @@ export function quantityField(label, { name, value }, values, hint) {
   const factor = number > 0 ? units.findLast(([candidate]) => number % candidate === 0)[0] : fallback;
   const unit = number < 0 ? value : String(factor);
   const isSpecial = Number(values[`${name} unit`] ?? unit) < 0;
-  const amount = h("input", { name, type: "number", min: 0, step: "any", required: true, disabled: isSpecial, value: number < 0 ? "" : number / factor });
+  const amount = h("input",
+    { name, type: "number", min: 0, step: "any", required: true, disabled: isSpecial, value: number < 0 ? "" : number / factor });
   return h("div.quantity", null,
     field(label, amount),
     select([...units, ...specialValues(name)], { name: `${name} unit`, "aria-label": `Unit of ${label.toLowerCase()}`, value: unit }),
@@ -75,7 +81,7 @@ export function changeTable(configs, changes) {
     label: "Changes",
     rows: Object.keys(changes).map((name) => configs[name]),
     columns: [
-      { name: "Config", render: (config) => h("code", null, config.name) },
+      { name: "Config", render: configName },
       { name: "Old value", render: (config) => renderValue(config, config.value) },
       { name: "New value", render: newValue },
     ],
@@ -90,7 +96,7 @@ function valueControl(config) {
   if (config.is_secret) return h("input", { ...properties, type: "password", autocomplete: "new-password" });
   if (config.type === "BOOLEAN") return select(["true", "false"], properties);
   const choices = config.type === "STRING" && config.valid_values?.match(/^\[([\w, -]+)\]$/)?.[1].split(", ");
-  if (choices?.includes(config.value)) return select(choices, properties);
+  if (choices && choices.includes(config.value)) return select(choices, properties);
   return h("input", { ...properties, autocomplete: "off", spellcheck: "false" });
 }
 
@@ -134,7 +140,7 @@ export function configTable(page, { scope, effect, save }) {
     button(`Edit ${config.name}`, { icon: "Pencil", iconOnly: true, small: true, onclick: () => change(config, false) }),
   ]);
   const columns = () => [
-    { name: "Name", render: (config) => [h("code.config-name", null, config.name), h("p.muted.config-text.wide", null, description(config.description))] },
+    { name: "Name", render: (config) => [configName(config), h("p.muted.config-text.wide", null, description(config.description))] },
     {
       name: "Value",
       kind: "config-value",

@@ -12,7 +12,8 @@ const PROGRESS_INTERVAL_MS = 1500;
 const PLAN_STATES = { running: ["Running", "info"], completed: ["Completed", "good"], stopped: ["Stopped", "warn"], failed: ["Failed", "bad"] };
 
 const partitionName = (move) => `${move.topic}-${move.partition}`;
-const throttleField = () => field("Throttle (MB/s)", h("input", { name: "throttle", type: "number", min: 0.001, step: "any", required: true, value: 50 }),
+const throttleField = () => field("Throttle (MB/s)",
+  h("input", { name: "throttle", type: "number", min: 0.001, step: "any", required: true, value: 50 }),
   "The limit for copying into and out of each broker. Keep it above the rate at which producers write.");
 
 export function reassignmentsTab(page, state) {
@@ -49,7 +50,8 @@ function executionCard(page, { state, status, progress }) {
   });
   const canStop = state === "running" && !page.session.read_only;
   const [done, total] = progress.total_bytes ? [progress.copied_bytes, progress.total_bytes] : [progress.done, progress.partitions];
-  return card({ title: "Your latest plan", actions: [badge(...PLAN_STATES[state]), canStop && button("Stop", { kind: "danger", icon: "Square", small: true, onclick: stop })] },
+  const actions = [badge(...PLAN_STATES[state]), canStop && button("Stop", { kind: "danger", icon: "Square", small: true, onclick: stop })];
+  return card({ title: "Your latest plan", actions },
     h("div.plan-progress", null, bar(done, total, "Progress of the plan", { isUsage: false })),
     h("p", null, `${count(progress.done)} of ${plural(progress.partitions, "partition")} reassigned`,
       h("span.muted", null, ` · ${size(progress.copied_bytes)} of ${size(progress.total_bytes)} copied`)),
@@ -69,7 +71,8 @@ function moveTable(page, { moves, execution }) {
     title: `Cancel the reassignment of ${partitionName(move)}?`,
     action: "Cancel reassignment",
     danger: true,
-    review: async () => `The partition stays on broker ${without(move, move.adding).join(", ")}. The ${size(move.copied_bytes)} copied so far are discarded.`,
+    review: async () =>
+      `The partition stays on broker ${without(move, move.adding).join(", ")}. The ${size(move.copied_bytes)} copied so far are discarded.`,
     submit: async () => {
       await post("/api/cluster/moves", { moves: [{ topic: move.topic, partition: move.partition, to: null }] });
       return `Canceled the reassignment of ${partitionName(move)}.`;
@@ -77,7 +80,8 @@ function moveTable(page, { moves, execution }) {
   });
   const action = (move) => {
     if (execution?.state === "running" && execution.progress.moving.includes(partitionName(move))) return badge("your plan");
-    return !page.session.read_only && button(`Cancel ${partitionName(move)}`, { kind: "danger", icon: "X", iconOnly: true, small: true, onclick: () => cancel(move) });
+    return !page.session.read_only
+      && button(`Cancel ${partitionName(move)}`, { kind: "danger", icon: "X", iconOnly: true, small: true, onclick: () => cancel(move) });
   };
   return [
     simpleTable({
@@ -86,7 +90,7 @@ function moveTable(page, { moves, execution }) {
       rows: moves.slice(0, MAX_LISTED_MOVES),
       columns: [
         { name: "Partition", render: (move) => h("a.row", { href: path("topics", move.topic, "partitions") }, partitionName(move)) },
-        { name: "Replicas", render: (move) => replicaChange(without(move, move.adding), without(move, move.removing)) },
+        { name: "Replicas", kind: "wide", render: (move) => replicaChange(without(move, move.adding), without(move, move.removing)) },
         { name: "Copied", render: (move) => copyProgress(move, `Progress of ${partitionName(move)}`) },
         { name: "Actions", kind: "row-actions", render: action },
       ],
@@ -160,7 +164,8 @@ export function openPlanDialog(page, drain) {
     action: "Execute plan",
     wide: true,
     fields: () => [
-      h("p", null, drain === undefined ? "Spreads replicas and leaders evenly across brokers and racks." : "Moves all replicas of this broker to other brokers.",
+      h("p", null, drain === undefined ? "Spreads replicas and leaders evenly across brokers and racks."
+        : "Moves all replicas of this broker to other brokers.",
         " You see the plan before anything moves."),
       throttleField(),
     ],
@@ -229,10 +234,10 @@ export function openMoveDialog(page, topic, { partition, replicas, bytes }, brok
       if (to[0] !== Number(values.leader)) throw new Error("The preferred leader must be one of the replicas.");
       if (to.join() === replicas.join()) throw new Error("You have not changed the replicas.");
       const added = to.filter((id) => !replicas.includes(id)).length;
+      const volume = bytes === null ? "" : ` (${size(bytes * added)})`;
       return [
         replicaChange(replicas, to),
-        added ? `Copies ${plural(added, "replica")}${bytes === null ? "" : ` (${size(bytes * added)})`}. Old replicas are removed when the new ones are in sync.`
-          : "No data is copied.",
+        added ? `Copies ${plural(added, "replica")}${volume}. Old replicas are removed when the new ones are in sync.` : "No data is copied.",
         to.length < replicas.length && callout("warn", `The replication factor drops from ${replicas.length} to ${to.length}. `,
           "Below min.insync.replicas, producers with acks=all can fail."),
       ];

@@ -45,7 +45,8 @@ function deletionEffect({ records, total_records: total, bytes, groups }, hasSiz
   if (records === 0) return callout("good", "No existing records will be deleted now.");
   const behind = groups.filter((group) => group.unread > 0);
   return [
-    callout("bad", h("strong", null, `About ${count(records)} of ${plural(total, "record")}${bytes === null ? "" : ` (${size(bytes)})`} will be deleted permanently.`),
+    callout("bad",
+      h("strong", null, `About ${count(records)} of ${plural(total, "record")}${bytes === null ? "" : ` (${size(bytes)})`} will be deleted permanently.`),
       " Brokers delete whole segments, so some of them may remain for longer."),
     behind.length ? `${plural(behind.length, "consumer group has", "consumer groups have")} not read some of these records:`
       : "No consumer group that you can see is missing any of these records.",
@@ -61,7 +62,8 @@ function compactionEffect({ compaction, total_records: total, total_bytes: bytes
   const behind = groups.filter((group) => group.lag > 0);
   return [
     callout(total ? "bad" : "info", "Compaction keeps only the latest record of each key. ", total > 0 && h("strong", null, estimate)),
-    callout("warn", "Producers can no longer write records without a key.", compaction.without_key > 0 && ` ${count(compaction.without_key)} of the sampled records have none.`),
+    callout("warn", "Producers can no longer write records without a key.",
+      compaction.without_key > 0 && ` ${count(compaction.without_key)} of the sampled records have none.`),
     behind.length > 0 && ["These consumer groups may miss earlier values of a key:", groupTable(behind, "lag")],
   ];
 }

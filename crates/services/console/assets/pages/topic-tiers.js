@@ -28,7 +28,9 @@ function disabledView(page, name, configs, tiers) {
     return emptyState({ icon: "Cloud", title: "This cluster has no tiered storage", text });
   }
   const title = "Tiered storage is disabled for this topic";
-  if (policies(configs["cleanup.policy"].value).includes("compact")) return emptyState({ icon: "Cloud", title, text: "A compacted topic cannot use tiered storage." });
+  if (policies(configs["cleanup.policy"].value).includes("compact")) {
+    return emptyState({ icon: "Cloud", title, text: "A compacted topic cannot use tiered storage." });
+  }
   const enable = button("Enable tiered storage", { kind: "primary", icon: "Cloud", onclick: () => openEnableDialog(page, name, configs) });
   const text = "With tiered storage, brokers upload closed segments to object storage and keep only recent records on their disks.";
   return emptyState({ icon: "Cloud", title, text, action: !page.session.read_only && enable });

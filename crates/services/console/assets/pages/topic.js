@@ -42,7 +42,8 @@ export function topic(page) {
       actions: state.topic && !page.session.read_only && actions(),
     }),
     keyFigures(state),
-    tabs("Topic tabs", TABS.map(([key, label]) => ({ label, href: key ? path("topics", name, key) : path("topics", name), current: key === current[0] }))),
+    tabs("Topic tabs",
+      TABS.map(([key, label]) => ({ label, href: key ? path("topics", name, key) : path("topics", name), current: key === current[0] }))),
     content(),
   ];
   return { title: name, view };
@@ -58,11 +59,12 @@ function badges({ topic, configs }) {
     offline + underReplicated === 0 && badge("Healthy", "good"),
     topic.is_internal && badge("internal"),
     policies(value("cleanup.policy")).includes("compact") && badge("compacted", "info"),
-    value("remote.storage.enable") === "true" && badge("tiered", "info"),
+    isTiered(configs) && badge("tiered", "info"),
     topic.has_hidden && badge("masked fields", null, "The console was started with --console-hide"),
   ];
 }
 
+const isTiered = (configs) => configs?.some(({ name, value }) => name === "remote.storage.enable" && value === "true");
 const recordCount = (partition) => (partition.end === null ? null : Number(partition.end) - Number(partition.start));
 
 function retention(configs) {
@@ -79,14 +81,15 @@ function keyFigures({ topic, configs }) {
   const figure = (label, value, title) => h("div", { title }, h("dt", null, label), h("dd", null, h("strong", null, value ?? UNKNOWN)));
   return h("dl.figures.card", null,
     figure("Records", count(sum(recordCount)), "Counted as offsets, which includes transaction markers and records removed by compaction"),
-    figure("Size", size(sum((item) => item.bytes)), `One replica on disk; all replicas take ${size(topic?.all_replicas_bytes)}`),
+    figure(isTiered(configs) ? "Local size" : "Size", size(sum((item) => item.bytes)), `One replica on disk; all replicas take ${size(topic?.all_replicas_bytes)}`),
     figure("Partitions", count(topic?.partitions.length)),
     figure("Replication factor", topic && count(topic.partitions.reduce((least, item) => Math.min(least, item.replicas.length), Infinity))),
     figure("Retention", configs && retention(byName(configs))));
 }
 
 function openPartitionsDialog(page, { name, partitions }) {
-  const send = (values, validateOnly) => post(path("api", "topics", name, "partitions"), { count: Number(values.count), validate_only: validateOnly });
+  const send = (values, validateOnly) =>
+    post(path("api", "topics", name, "partitions"), { count: Number(values.count), validate_only: validateOnly });
   const gcd = (a, b) => (b ? gcd(b, a % b) : a);
   // A key stays if its hash has the same remainder for both counts, which holds for gcd / new count of all hashes.
   const movedPercent = (total) => Math.round(100 * (1 - gcd(total, partitions.length) / total));
@@ -126,7 +129,8 @@ function openDeletionDialog(page, { name, partitions, is_internal: isInternal })
     danger: true,
     confirmName: name,
     review: async () => [
-      callout("bad", "This deletes the topic with all of its records and committed offsets.", isInternal && " It is an internal topic, which a service depends on."),
+      callout("bad", "This deletes the topic with all of its records and committed offsets.",
+        isInternal && " It is an internal topic, which a service depends on."),
       await withEstimate(name, { all: true }, effect),
     ],
     submit: async () => {
@@ -138,25 +142,30 @@ function openDeletionDialog(page, { name, partitions, is_internal: isInternal })
 }
 
 function partitionsTab(page, name, state) {
-  const move = (item) => get("/api/cluster").then(({ brokers }) => openMoveDialog(page, name, item, brokers),
-    (error) => openDialog(page, { title: `Move ${name}-${item.partition}`, action: "Close", fields: () => callout("bad", error.message), submit: async () => null }));
+  let selected = null;
+  // One job serves all rows, so that a later success clears the page's error message.
+  const openMove = async () => openMoveDialog(page, name, selected, (await get("/api/cluster", {}, page.signal)).brokers);
+  const move = (item) => {
+    selected = item;
+    page.attempt(openMove);
+  };
   const replica = (item, id) => (item.in_sync.includes(id) ? badge(String(id), null, "In sync") : badge(`${id} out of sync`, "warn"));
   const leader = (item) => (item.leader === null ? badge("none", "bad")
     : [h("span", null, `Broker ${item.leader}`), item.leader !== item.replicas[0] && badge("not preferred")]);
   const moveButton = (item) => !page.session.read_only
-    && button("Move", { icon: "ArrowLeftRight", small: true, "aria-label": `Move partition ${item.partition}`, onclick: () => move(item) });
+    && button(`Move partition ${item.partition}`, { icon: "ArrowLeftRight", iconOnly: true, small: true, onclick: () => move(item) });
   const list = table(page, {
     label: "Partitions",
     id: (item) => String(item.partition),
     columns: [
       { name: "Partition", sortBy: (item) => item.partition, render: (item) => String(item.partition), width: "6.5rem" },
-      { name: "Leader", kind: "wide", sortBy: (item) => item.leader, render: leader, width: "14rem" },
-      { name: "Replicas", render: (item) => item.replicas.map((id) => replica(item, id)) },
+      { name: "Leader", kind: "wide", sortBy: (item) => item.leader, render: leader, width: "13.5rem" },
+      { name: "Replicas", render: (item) => item.replicas.map((id) => replica(item, id)), width: "13rem" },
       { name: "Start offset", kind: "number wide", sortBy: (item) => Number(item.start), render: (item) => count(item.start) },
       { name: "End offset", kind: "number wide", sortBy: (item) => Number(item.end), render: (item) => count(item.end) },
-      { name: "Records", kind: "number", sortBy: recordCount, render: (item) => count(recordCount(item)) },
+      { name: "Records", kind: "number wide", sortBy: recordCount, render: (item) => count(recordCount(item)) },
       { name: "Size", kind: "number wide", sortBy: (item) => item.bytes, render: (item) => size(item.bytes) },
-      { name: "Actions", kind: "row-actions", render: moveButton, width: "7.5rem" },
+      { name: "Move", kind: "row-actions", render: moveButton, width: "5rem" },
     ],
   });
   return () => (state.topic ? list.view(state.topic.partitions) : loading(page));
@@ -172,7 +181,8 @@ function consumersTab(page, name) {
     id: (group) => group.id,
     sortColumn: 3,
     descending: true,
-    empty: () => emptyState({ icon: "Users", title: "No consumer groups", text: "A group appears here after it has committed an offset for this topic." }),
+    empty: () =>
+      emptyState({ icon: "Users", title: "No consumer groups", text: "A group appears here after it has committed an offset for this topic." }),
     columns: [
       { name: "Group", sortBy: (group) => group.id, render: (group) => h("a.row", { href: path("groups", group.id) }, group.id), width: "40%" },
       { name: "State", kind: "wide", sortBy: (group) => group.state, render: (group) => stateBadge(group.state) },

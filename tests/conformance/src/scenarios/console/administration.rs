@@ -34,7 +34,10 @@ pub(in crate::scenarios) fn topic_and_cluster_pages_work(context: &ScenarioConte
     let target = if context.harness.target == BrokerKind::Kafka { "kafka" } else { "thalweg" };
     let binary = binary.display().to_string();
     let args: [&str; 6] = [&binary, &bootstrap, target, &console, &read_only, &secured];
-    Browser::start(context, "administration.mjs", &args)?.finish()?;
+    let browser = Browser::start(context, "administration.mjs", &args)?;
+    browser.await_line("kill broker 3")?;
+    processes.remove(2).kill()?;
+    browser.finish()?;
     processes.into_iter().try_for_each(ChildProcess::kill)
 }
 
