@@ -233,7 +233,16 @@ impl ConnectionArgs {
     pub async fn connect(&self) -> Result<Client, Failure> {
         let mut options = client_options(&self.load_client_config()?, self.explicit_timeout())?;
         options.channel.security = self.client_security()?;
-        Ok(Client::connect(&self.bootstrap_servers()?, options).await?)
+        let is_plaintext = options.channel.security.is_none();
+        Client::connect(&self.bootstrap_servers()?, options).await.map_err(|error| match &error {
+            client::Error::Unreachable { last_error, .. } if is_plaintext && last_error.contains("was closed") => {
+                Failure::msg(format!(
+                    "{error}. If the listener requires TLS or a login, pass a client config with --command-config or \
+                     --profile"
+                ))
+            }
+            _ => error.into(),
+        })
     }
 }
 

@@ -5,13 +5,14 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
-use hyper::{Method, Request, StatusCode, Uri};
+use hyper::{Request, StatusCode, Uri};
 use network::{TlsClient, TlsSettings};
 use schema_formats::registry::{Guid, VersionSelector};
 use schema_formats::rest::percent_encode;
 use schema_formats::{ReferencedSchema, Schema, SchemaType};
 use serde::Deserialize;
-use serde_json::json;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
 use std::sync::Arc;
 
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
@@ -19,7 +20,7 @@ const MAX_RESPONSE_BYTES: usize = 16 << 20;
 /// references form a cycle.
 const MAX_REFERENCES: usize = 100;
 
-/// A client of a schema registry. Its errors are messages that name the registry, the request and the cause.
+/// A client of a schema registry. Its errors are messages for the user.
 pub struct RegistryClient {
     /// The URLs of the registry's instances, in the order in which a request tries them.
     urls: Vec<Uri>,
@@ -162,55 +163,100 @@ impl RegistryClient {
         Ok(())
     }
 
+    /// Sends a request to any endpoint, and returns the JSON response. `method` is an HTTP method such as `PUT`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the request fails or the registry rejects it.
+    pub async fn call(&self, method: &str, path: &str, body: Option<&Value>) -> Result<Value, String> {
+        let (status, body) = self.exchange(method, path, body).await?;
+        self.parse_response(path, status, &body)
+    }
+
+    /// Sends a GET like [`RegistryClient::call`], but returns `None` for status 404.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the request fails or the registry rejects it.
+    pub async fn find(&self, path: &str) -> Result<Option<Value>, String> {
+        match self.exchange("GET", path, None).await? {
+            (StatusCode::NOT_FOUND, _) => Ok(None),
+            (status, body) => self.parse_response(path, status, &body).map(Some),
+        }
+    }
+
     /// Sends a GET to `path`, or a POST if a schema is given. Returns `None` for status 404.
     async fn send_request(
         &self,
         path: &str,
         posted: Option<(SchemaType, &str)>,
     ) -> Result<Option<SchemaResponse>, String> {
-        let mut response = Err(String::new());
-        for url in &self.urls {
-            let request = self.build_request(url, path, posted).map_err(|error| self.error_message(path, error))?;
-            let tls = self.tls.clone().filter(|_| is_https(url));
-            response = network::fetch(tls, request, MAX_RESPONSE_BYTES).await.map_err(|error| error.to_string());
-            if response.is_ok() {
-                break;
-            }
-        }
-        let response =
-            response.map_err(|error| self.error_message(path, format!("{error}; check the registry URL")))?;
-        match (response.status(), response.body()) {
-            (StatusCode::OK, body) => {
-                serde_json::from_slice(body).map(Some).map_err(|reason| self.error_message(path, reason))
-            }
+        let body = posted.map(|(kind, text)| json!({"schema": text, "schemaType": kind.name()}));
+        match self.exchange(if body.is_some() { "POST" } else { "GET" }, path, body.as_ref()).await? {
             (StatusCode::NOT_FOUND, _) => Ok(None),
-            (StatusCode::UNAUTHORIZED, _) => Err(self.error_message(path, "set basic.auth.user.info to USER:PASSWORD")),
-            (status, body) => {
-                let body_excerpt: String = String::from_utf8_lossy(body).chars().take(1000).collect();
-                Err(self.error_message(path, format!("{status}: {body_excerpt}")))
-            }
+            (status, body) => self.parse_response(path, status, &body).map(Some),
         }
     }
 
-    fn build_request(
+    /// Returns the status and body of the first instance that responds.
+    async fn exchange(&self, method: &str, path: &str, body: Option<&Value>) -> Result<(StatusCode, Vec<u8>), String> {
+        let mut response = Err(String::new());
+        for url in &self.urls {
+            // Repeating a deletion of `latest` would delete two versions, so send it only to an instance that responds.
+            let is_deletion = method == "DELETE";
+            if is_deletion {
+                response = self.exchange_with(url, "GET", "/", None).await;
+                if response.is_err() {
+                    continue;
+                }
+            }
+            response = self.exchange_with(url, method, path, body).await;
+            if response.is_ok() || is_deletion {
+                break;
+            }
+        }
+        response.map_err(|error| self.error_message(path, format!("{error}; check the registry URL")))
+    }
+
+    async fn exchange_with(
         &self,
         url: &Uri,
+        method: &str,
         path: &str,
-        posted: Option<(SchemaType, &str)>,
-    ) -> hyper::http::Result<Request<String>> {
+        body: Option<&Value>,
+    ) -> Result<(StatusCode, Vec<u8>), String> {
         let mut request = Request::builder()
-            .method(if posted.is_some() { Method::POST } else { Method::GET })
+            .method(method)
             .uri(format!("{}{path}", url.to_string().trim_end_matches('/')))
             .header(CONTENT_TYPE, "application/vnd.schemaregistry.v1+json");
         if let Some(authorization) = &self.authorization {
             request = request.header(AUTHORIZATION, authorization);
         }
-        let body = posted.map(|(kind, text)| json!({"schema": text, "schemaType": kind.name()}).to_string());
-        request.body(body.unwrap_or_default())
+        let request =
+            request.body(body.map(Value::to_string).unwrap_or_default()).map_err(|error| error.to_string())?;
+        let tls = self.tls.clone().filter(|_| is_https(url));
+        let response = network::fetch(tls, request, MAX_RESPONSE_BYTES).await.map_err(|error| error.to_string())?;
+        Ok((response.status(), response.into_body().into()))
+    }
+
+    fn parse_response<T: DeserializeOwned>(&self, path: &str, status: StatusCode, body: &[u8]) -> Result<T, String> {
+        match status {
+            StatusCode::OK => serde_json::from_slice(body).map_err(|reason| self.error_message(path, reason)),
+            StatusCode::UNAUTHORIZED => Err(self.error_message(path, "set basic.auth.user.info to USER:PASSWORD")),
+            _ => {
+                let json = serde_json::from_slice::<Value>(body).unwrap_or_default();
+                let excerpt = |text: &str| text.chars().take(1000).collect::<String>();
+                // Only a registry explains its errors in this format, so its URL is not in question.
+                Err(match json["message"].as_str().filter(|_| json["error_code"].is_number()) {
+                    Some(message) => format!("the schema registry responded with {status}: {}", excerpt(message)),
+                    None => self.error_message(path, format!("{status}: {}", excerpt(&String::from_utf8_lossy(body)))),
+                })
+            }
+        }
     }
 
     fn error_message(&self, path: &str, reason: impl std::fmt::Display) -> String {
-        let urls: Vec<String> = self.urls.iter().map(Uri::to_string).collect();
+        let urls: Vec<String> = self.urls.iter().map(|url| url.to_string().trim_end_matches('/').to_owned()).collect();
         format!("request to the schema registry at {} failed for {path}: {reason}", urls.join(","))
     }
 }

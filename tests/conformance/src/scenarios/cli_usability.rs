@@ -195,8 +195,11 @@ fn check_profiles(shell: &Shell<'_>) -> Result<(), TestError> {
     std::fs::write(shell.dir.join("client.properties"), config).context("client.properties")?;
     shell.stdout(&format!(
         "thalweg profile create good -b $THALWEG_BOOTSTRAP
-         thalweg profile create bad -b 127.0.0.1:1 --command-config client.properties --schema-registry http://a:{SECRET}@h"
+         thalweg profile create bad -b 127.0.0.1:1 --command-config client.properties --schema-registry http://h \
+         --set basic.auth.user.info=a:{SECRET}"
     ))?;
+    shell
+        .expect_error("thalweg profile create url -b h:1 --schema-registry http://a:b@h", "must not contain credent")?;
     shell.expect_error("thalweg profile create good -b h:1", "already exists")?;
     let file = shell.dir.join(".config/thalweg/profiles/bad.properties");
     let mode = file.metadata().context(file.display())?.permissions().mode() & 0o777;
@@ -217,8 +220,8 @@ fn check_profiles(shell: &Shell<'_>) -> Result<(), TestError> {
     parse_json(&failed.stdout_text())?;
     // The invalid trust store shows whether the profile's registry settings are applied.
     shell.stdout(
-        "thalweg profile create registry -b $THALWEG_BOOTSTRAP --schema-registry https://own.invalid \
-         --set schema.registry.ssl.truststore.location=/absent.pem",
+        "thalweg profile create registry -b $THALWEG_BOOTSTRAP --schema-registry https://own.invalid
+         echo schema.registry.ssl.truststore.location=/absent.pem >> .config/thalweg/profiles/registry.properties",
     )?;
     let consume = "unset THALWEG_BOOTSTRAP; THALWEG_PROFILE=registry thalweg consume rides --schema-registry";
     shell.stdout(&format!("{consume} https://other.invalid"))?;

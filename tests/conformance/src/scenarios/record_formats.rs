@@ -82,6 +82,7 @@ pub(super) fn produce_and_consume(context: &ScenarioContext<'_>) -> Result<(), T
     check_stop_positions(&shell).context("--until")?;
     check_filter(&shell).context("--filter")?;
     check_schema_registered_later(context, &shell).context("a schema that is registered while consuming")?;
+    check_schema_commands_use_url(&shell).context("`thalweg schema` with a registry URL")?;
     registry.terminate(CLIENT_DEADLINE)?;
     check_unreachable_registry(&shell).context("an unreachable registry")
 }
@@ -167,6 +168,27 @@ fn check_schemas(shell: &Shell<'_>) -> Result<(), TestError> {
     shell.run(&format!(r#"{second} | sed 's/"km":2/"km":4/' | thalweg produce avro -i json"#))?;
     shell.run("echo plain | thalweg produce avro --raw")?;
     shell.expect("thalweg consume avro --from -2", &[r#"{"km":4}"#, "plain"]).map(drop)
+}
+
+/// With a registry URL, `thalweg schema` needs no broker, and prints what it prints from the `_schemas` topic.
+fn check_schema_commands_use_url(shell: &Shell<'_>) -> Result<(), TestError> {
+    let http = "http() { thalweg schema \"$@\" -b 127.0.0.1:1 --command-config registry.properties; }";
+    shell.run(&format!(
+        r#"{http}; echo "schema.registry.url=http://127.0.0.1:1,$URL" > registry.properties
+        echo '"int"' > int.avsc; echo '"long"' > long.avsc
+        http register a/b int.avsc; http register a/b long.avsc; http compatibility a/b none
+        http register a/b k.avsc; http delete a/b latest; http check a/b k.avsc; http register :.other:c int.avsc
+        http export a/ | sed 's|a/b|copy|' | http import"#
+    ))?;
+    let listed = shell.run(&format!("{http}; http list"))?.stdout_text();
+    ensure_contains(&listed, &["a/b  AVRO  versions 1,2  ", "NONE", "copy  AVRO  versions 1,2  "])?;
+    for command in
+        ["list", "list --deleted", "list :.other:", "show a/b 1", "show --id 1", "diff a/b", "compatibility", "export"]
+    {
+        shell.run(&format!("{http}; diff <(http {command} 2>&1) <(thalweg schema {command} 2>&1) >&2"))?;
+    }
+    shell.expect_error(&format!("{http}; http check copy k.avsc"), "incompatible")?;
+    shell.expect_error(&format!("{http}; http register copy k.avsc"), "409")
 }
 
 /// Binary data that starts with an unknown schema ID, or with a known one by chance, is printed unchanged.

@@ -160,13 +160,6 @@ pub(crate) async fn run(command: ProduceArgs) -> Result<(), Failure> {
         sending.await?;
     }
     progress.finish();
-    if lines.encoder.is_unchecked {
-        eprintln!(
-            "thalweg: the records were sent as they are, without checking whether {} has a schema, because you may not \
-             read _schemas. Set schema.registry.url in the client config, or pass --raw",
-            command.topic
-        );
-    }
     if command.connection.output == OutputFormat::Json {
         output::print_json_line(
             &json!({"topic": command.topic, "records": progress.records, "bytes": progress.bytes}),

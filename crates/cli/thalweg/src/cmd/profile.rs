@@ -9,6 +9,7 @@ use cli_common::profiles::Profiles;
 use cli_common::properties::load_properties;
 use config::Properties;
 use network::ClientSecurity;
+use schema_registry::RegistryClient;
 use serde_json::{Map, Value, json};
 use std::path::PathBuf;
 
@@ -147,9 +148,8 @@ fn validate(settings: &Properties) -> Result<(), String> {
     if let Some(invalid) = addresses.split(',').map(str::trim).find(|address| !has_port(address)) {
         return Err(format!("`{}` is not HOST:PORT", invalid.escape_debug()));
     }
-    if settings.get(SCHEMA_REGISTRY_URL).is_some_and(|url| !url.starts_with("http://") && !url.starts_with("https://"))
-    {
-        return Err("the URL of the schema registry must start with http:// or https://".to_owned());
+    if let Some(url) = settings.get(SCHEMA_REGISTRY_URL) {
+        RegistryClient::new(url, &|name| settings.get(name).map(str::to_owned))?;
     }
     ClientSecurity::read(&|name| settings.get(name).map(str::to_owned)).map(drop).map_err(|error| error.to_string())
 }

@@ -33,7 +33,8 @@ const REJECTED_COMMANDS: [(&str, &str); 9] = [
     ("curl -fsS --cacert security/ca.pem https://localhost:8082/topics", "401"),
 ];
 /// Logins that must fail. A node logs these, so they run after the logs were checked.
-const REJECTED_LOGINS: [(&str, &str); 5] = [
+const REJECTED_LOGINS: [(&str, &str); 6] = [
+    ("THALWEG_COMMAND_CONFIG= thalweg topic list --timeout 2s", "If the listener requires TLS or a login"),
     ("thalweg topic list --command-config security/clients/alice/client.properties", "invalid credentials"),
     ("kcat -F security/clients/admin/kcat.conf -X sasl.password=wrong -L -m 2", "Invalid username or password"),
     ("kcat -F security/clients/alice/kcat.conf -L -m 2", "Invalid username or password"),
@@ -62,6 +63,18 @@ const PRODUCE_WITHOUT_REGISTRY: &str = "thalweg acl allow carol produce --topic 
     until echo '{\"amount\":0}' | thalweg produce payments --command-config security/carol.properties 2>errors
     do :; done; cat errors >&2";
 
+/// A user of one topic can work with its subject, and a grant applies even though the registry has just seen a denial.
+const USE_OWN_SUBJECT: &str = "thalweg user create frank --client-files frank; thalweg topic create rates
+    frank() { thalweg \"$@\" --command-config frank/client.properties; }; echo '\"int\"' > int.avsc
+    echo schema.registry.url=https://localhost:8081 >> frank/client.properties
+    until frank schema show rates-value 2>errors; grep -q 403 errors; do :; done
+    thalweg acl allow frank produce --topic rates
+    for port in 9092 9192 9292; do
+      until kcat -F frank/kcat.conf -b localhost:$port -L | grep -q rates; do :; done
+    done
+    frank schema register rates-value int.avsc; frank schema check rates-value int.avsc
+    frank schema show rates-value; frank schema show --id 1; frank schema compatibility rates-value";
+
 /// A reader's machine and terminal.
 struct Machine<'s> {
     ctx: &'s ScenarioContext<'s>,
@@ -89,6 +102,7 @@ pub(in crate::scenarios) fn secure_cluster_starts_without_warnings(ctx: &Scenari
     run(&mut machine.shell(&format!("pid={pid}; {AWAIT_PASSWORD_THREAD}")), CLIENT_DEADLINE)?;
     let warnings = run(&mut machine.shell(PRODUCE_WITHOUT_REGISTRY), CLIENT_DEADLINE)?.stderr;
     ensure(warnings.is_empty(), || format!("produce warned an ordinary user: {warnings}"))?;
+    run(&mut machine.shell(USE_OWN_SUBJECT), CLIENT_DEADLINE)?;
     REJECTED_LOGINS.into_iter().try_for_each(|(line, error)| machine.expect_error(line, error))?;
     stop_node(machine.nodes.remove(0))?;
     // The client files name every node, so they keep working without the first one.
@@ -99,7 +113,7 @@ pub(in crate::scenarios) fn secure_cluster_starts_without_warnings(ctx: &Scenari
 fn stop_node(node: ChildProcess) -> Result<(), TestError> {
     node.send_sigterm()?;
     node.await_exit(CLIENT_DEADLINE)?;
-    check_log(&node.output_text(), |line| line.contains("authentication failed"))?;
+    check_log(&node.output_text(), |line| line.contains("authentication failed") || line.contains("TLS failed"))?;
     let status = node.terminate(CLIENT_DEADLINE)?;
     ensure(status.success(), || format!("a node exited with {status}"))
 }
