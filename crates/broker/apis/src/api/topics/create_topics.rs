@@ -99,19 +99,41 @@ pub(crate) async fn auto_create_topics(
                 names.iter().map(|name| AutoCreateResult { name: (*name).clone(), code: error.code }).collect()
             }
         };
-    wait_for_local_metadata(context, &created).await;
+    wait_for_local_metadata(&created, |name| context.image().topics().by_name(name).is_some()).await;
     created.into_iter().chain(denied).collect()
 }
 
 /// Waits briefly until this broker's metadata includes the `created` topics. The controller's response can overtake
 /// the metadata log, and a client that gets LEADER_NOT_AVAILABLE backs off for much longer than the log takes.
-async fn wait_for_local_metadata(context: &NodeContext, created: &[AutoCreateResult]) {
+async fn wait_for_local_metadata(created: &[AutoCreateResult], is_in_metadata: impl Fn(&str) -> bool) {
     const TIMEOUT: Duration = Duration::from_millis(100);
     const POLL_INTERVAL: Duration = Duration::from_millis(1);
     let deadline = Instant::now() + TIMEOUT;
     for topic in created.iter().filter(|topic| matches!(topic.code, ErrorCode::None | ErrorCode::TopicAlreadyExists)) {
-        while context.image().topics().by_name(&topic.name).is_none() && Instant::now() < deadline {
+        while !is_in_metadata(&topic.name) && Instant::now() < deadline {
             tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{AutoCreateResult, Duration, ErrorCode, Instant, wait_for_local_metadata};
+
+    #[tokio::test(start_paused = true)]
+    async fn auto_creation_waits_a_bounded_time_for_the_topic_to_reach_local_metadata() {
+        for (code, arrives_ms, waits_ms) in [
+            (ErrorCode::None, 0, 0),
+            (ErrorCode::None, 30, 30),
+            (ErrorCode::TopicAlreadyExists, 30, 30),
+            (ErrorCode::None, 60_000, 100),
+            (ErrorCode::PolicyViolation, 60_000, 0),
+        ] {
+            // The topics of one request share the deadline.
+            let created = ["a", "b"].map(|name| AutoCreateResult { name: name.to_owned(), code });
+            let start = Instant::now();
+            wait_for_local_metadata(&created, |_| start.elapsed() >= Duration::from_millis(arrives_ms)).await;
+            assert_eq!(start.elapsed(), Duration::from_millis(waits_ms), "{code:?} after {arrives_ms} ms");
         }
     }
 }
