@@ -207,6 +207,9 @@ async fn route(service: &Rc<ConsoleService>, path: &[&str], mut request: Request
     user.apply_request_limits(&mut request)?;
     let (query, ip) = (Query::parse(&request.query), request.client_ip);
     let ctx = service.user_context(user).await?;
+    if let ["schemas", "topics", topic] = path {
+        return produce::describe_topic_schemas(service, &ctx, ip, topic).await;
+    }
     if let ["schemas", rest @ ..] = path {
         return crate::schemas::route(service, &ctx, rest, request).await;
     }
@@ -240,7 +243,7 @@ async fn route(service: &Rc<ConsoleService>, path: &[&str], mut request: Request
         _ => Err(HttpError::new(404, "unknown endpoint: see /api/openapi.json")),
     };
     if !is_read_only_endpoint(path) {
-        ctx.lists.invalidate();
+        ctx.snapshot_expiry.invalidate();
     }
     result
 }

@@ -103,7 +103,7 @@ pub(crate) fn is_internal_group(group: &ListedGroup) -> bool {
 
 pub(crate) async fn list_groups(ctx: &UserContext, query: &Query) -> HandlerResult {
     let request = ListRequest::parse(query, &COLUMNS)?;
-    let snapshot = snapshot(ctx, ctx.lists.oldest_usable(request.max_age())).await?;
+    let snapshot = snapshot(ctx, ctx.snapshot_expiry.oldest_usable(request.max_age())).await?;
     let all = &snapshot.value.groups;
     let shown: Vec<&GroupRow> = all.iter().filter(|row| request.shows(is_internal_group(&row.group))).collect();
     let matching: Vec<&GroupRow> = shown.iter().copied().filter(|row| request.matches(&row.lowercase_id)).collect();
@@ -173,7 +173,7 @@ pub(crate) async fn snapshot(
     ctx: &UserContext,
     oldest: Option<Instant>,
 ) -> Result<Rc<Snapshot<GroupSnapshot>>, HttpError> {
-    ctx.lists.groups.get(oldest, load(ctx)).await
+    ctx.group_snapshot.get(oldest, load(ctx)).await
 }
 
 async fn load(ctx: &UserContext) -> Result<GroupSnapshot, HttpError> {

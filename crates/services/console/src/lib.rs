@@ -188,7 +188,10 @@ pub(crate) struct UserContext {
     /// group.
     lag_cache: RefCell<Option<(Instant, Rc<consumer_lag::LagsByGroup>)>>,
     /// Snapshots of the topics and groups that the user can see.
-    lists: listing::ListCaches,
+    topic_snapshot: listing::Cache<topic_list::TopicSnapshot>,
+    record_rates: listing::Cache<topic_list::RecordRates>,
+    group_snapshot: listing::Cache<group_list::GroupSnapshot>,
+    snapshot_expiry: listing::SnapshotExpiry,
     /// The user's producer, created when the user first produces a record.
     producer: OnceCell<Producer>,
     /// The state of the last balance or drain plan that the user has executed.
@@ -234,7 +237,10 @@ impl ConsoleService {
             client,
             admin,
             lag_cache: RefCell::default(),
-            lists: listing::ListCaches::default(),
+            topic_snapshot: listing::Cache::default(),
+            record_rates: listing::Cache::default(),
+            group_snapshot: listing::Cache::default(),
+            snapshot_expiry: listing::SnapshotExpiry::default(),
             producer: OnceCell::new(),
             plan_execution,
         });

@@ -4,10 +4,8 @@
 //! therefore has snapshots, loaded with that user's client, and a request sorts a snapshot and returns one page of it.
 //! The browser first accepts an older snapshot (`cached=true`), and then requests current data.
 
-use crate::group_list::GroupSnapshot;
 use crate::query::Query;
 use crate::response::HttpError;
-use crate::topic_list::{RecordRates, TopicSnapshot};
 use std::cell::{Cell, RefCell};
 use std::cmp::Ordering;
 use std::rc::Rc;
@@ -23,16 +21,13 @@ const PROPAGATION_TIME: Duration = Duration::from_millis(900);
 const DEFAULT_PAGE_ROWS: usize = 50;
 const MAX_PAGE_ROWS: usize = 500;
 
-/// The snapshots of one user.
+/// Decides which of a user's snapshots are still usable.
 #[derive(Default)]
-pub(crate) struct ListCaches {
-    pub(crate) topics: Cache<TopicSnapshot>,
-    pub(crate) rates: Cache<RecordRates>,
-    pub(crate) groups: Cache<GroupSnapshot>,
+pub(crate) struct SnapshotExpiry {
     changed_at: Cell<Option<Instant>>,
 }
 
-impl ListCaches {
+impl SnapshotExpiry {
     /// Expires all snapshots, so that users always see their own changes.
     pub(crate) fn invalidate(&self) {
         self.changed_at.set(Some(Instant::now()));

@@ -154,13 +154,13 @@ impl Activity<'_> {
 
 pub(crate) async fn list_topics(ctx: &UserContext, query: &Query) -> HandlerResult {
     let request = ListRequest::parse(query, &COLUMNS)?;
-    let oldest = ctx.lists.oldest_usable(request.max_age());
-    let (snapshot, groups) = tokio::join!(ctx.lists.topics.get(oldest, load(ctx)), group_list::snapshot(ctx, oldest));
+    let oldest = ctx.snapshot_expiry.oldest_usable(request.max_age());
+    let (snapshot, groups) = tokio::join!(ctx.topic_snapshot.get(oldest, load(ctx)), group_list::snapshot(ctx, oldest));
     let snapshot = snapshot?;
     // A rate needs two samples, so waiting for the first one would only delay the page.
     let rates = match request.accepts_cached {
-        true => Ok(ctx.lists.rates.peek(oldest)),
-        false => ctx.lists.rates.get(oldest, load_rates(ctx)).await.map(Some),
+        true => Ok(ctx.record_rates.peek(oldest)),
+        false => ctx.record_rates.get(oldest, load_rates(ctx)).await.map(Some),
     };
     let activity = Activity {
         rates: rates.as_ref().ok().and_then(Option::as_ref).map(|rates| &rates.value),
@@ -194,10 +194,10 @@ pub(crate) async fn list_topics(ctx: &UserContext, query: &Query) -> HandlerResu
 pub(crate) fn prefetch(ctx: &Rc<UserContext>) {
     let ctx = Rc::clone(ctx);
     tokio::task::spawn_local(async move {
-        let oldest = ctx.lists.oldest_usable(MAX_CACHED_AGE / 2);
-        let topics = ctx.lists.topics.get(oldest, load(&ctx)).await.map(drop);
+        let oldest = ctx.snapshot_expiry.oldest_usable(MAX_CACHED_AGE / 2);
+        let topics = ctx.topic_snapshot.get(oldest, load(&ctx)).await.map(drop);
         let groups = group_list::snapshot(&ctx, oldest).await.map(drop);
-        let rates = ctx.lists.rates.get(oldest, load_rates(&ctx)).await.map(drop);
+        let rates = ctx.record_rates.get(oldest, load_rates(&ctx)).await.map(drop);
         // A list repeats a failed load when it is opened, and shows the error then.
         if let Err(failure) = topics.and(groups).and(rates) {
             tracing::debug!(reason = failure.message(), "failed to prefetch the lists of topics and groups");
@@ -233,7 +233,7 @@ async fn load(ctx: &UserContext) -> Result<TopicSnapshot, HttpError> {
 /// Samples the log end offsets of the topics in the client's metadata, and compares them with the previous sample.
 async fn load_rates(ctx: &UserContext) -> Result<RecordRates, HttpError> {
     let now = Instant::now();
-    let previous = ctx.lists.rates.peek(now.checked_sub(MAX_CACHED_AGE));
+    let previous = ctx.record_rates.peek(now.checked_sub(MAX_CACHED_AGE));
     let metadata = ctx.client.metadata();
     let online = metadata.topics.values().filter(|topic| topic.partitions.iter().all(|one| one.leader >= 0));
     let partitions = online.flat_map(|topic| topic.partitions.iter().map(|one| (topic.name.as_str(), one.partition)));

@@ -10,7 +10,7 @@ const node = (prefix) => page.locator(`.lineage-node[data-key^="${prefix}"]`);
 
 const STATEMENTS = `
   CREATE STREAM orders (id INT KEY, customer STRING, price DOUBLE) WITH (KAFKA_TOPIC = 'orders', VALUE_FORMAT = 'JSON', PARTITIONS = 1);
-  INSERT INTO orders VALUES (1, 'ann', 4.5), (2, 'bob', 20), (3, 'ann', 31);
+  INSERT INTO orders VALUES (1, 'ann', 31);
   CREATE STREAM large WITH (KAFKA_TOPIC = 'large-orders') AS SELECT * FROM orders WHERE price > 10;
   CREATE TABLE spent WITH (KAFKA_TOPIC = 'spend-by-customer') AS SELECT customer, SUM(price) AS total FROM orders GROUP BY customer;`;
 

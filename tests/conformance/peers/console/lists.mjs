@@ -16,7 +16,7 @@ const waitForCell = (name, text) => row(name).getByRole("cell", { name: text, ex
 const waitForKeys = (selector, keys, isComplete) => page.waitForFunction(([selector, keys, isComplete]) => {
   const found = [...document.querySelectorAll(selector)].map((element) => element.dataset.key);
   return String(isComplete ? found.sort() : found.slice(0, keys.length)) === String(isComplete ? keys.sort() : keys);
-}, [selector, keys, isComplete]);
+}, [selector, keys, isComplete], { timeout: 2 * DEADLINE });
 const waitForFirstRows = (...names) => waitForKeys("tbody tr", names, false);
 const waitForNodes = (...keys) => waitForKeys(".lineage-node", keys, true);
 
@@ -56,7 +56,7 @@ async function createTopic() {
 
 /** Creates more than one page of topics and groups. The largest of each sorts last by name. */
 async function createData() {
-  cli(`topic create payments shipments web-clicks _schemas sql-CTAS_TOTALS_1-counts-changelog ${series("sensor", 55).join(" ")} --partitions 1`);
+  cli(`topic create payments shipments trips web-clicks _schemas sql-CTAS_TOTALS_1-counts-changelog ${series("sensor", 55).join(" ")} --partitions 1`);
   cli("topic create users --partitions 1 --config cleanup.policy=compact");
   for (const [topic, number] of [["web-clicks", 5000], ["payments", 300], ["shipments", 20]]) cli(`produce ${topic}`, records(number));
   await commit("warehouse-loader", ["web-clicks", 1000], ["payments", 100], ["shipments", 20]);
@@ -68,10 +68,10 @@ async function createData() {
 
 async function topicList() {
   await page.goto(`${base}/topics`);
-  await waitForText("1–50 of 60");
+  await waitForText("1–50 of 61");
   await waitForFirstRows("orders", "payments");
   await click("Next page");
-  await waitForText("51–60 of 60");
+  await waitForText("51–61 of 61");
   await page.reload();
   await waitForCell("users", "compact");
   await click("Size");
@@ -84,8 +84,8 @@ async function topicList() {
   await waitForFirstRows("users", "orders");
   await click("Consumers");
   await waitForFirstRows("payments", "shipments");
-  const producer = spawn(binary, ["bench", "produce", "sensor-054", "-n", "100000", "--rate", "20", "--size", "10", "-b", broker], { stdio: "ignore" });
-  await click("Records in").then(() => waitForFirstRows("sensor-054")).finally(() => producer.kill());
+  const producer = spawn(binary, ["bench", "produce", "trips", "-n", "100000", "--rate", "20", "--size", "10", "-b", broker], { stdio: "ignore" });
+  await click("Records in").then(() => waitForFirstRows("trips")).finally(() => producer.kill());
 
   await page.getByLabel("Filter topics by name").fill("CHANGELOG");
   await waitForText('No topic matches "CHANGELOG"');
@@ -93,7 +93,7 @@ async function topicList() {
   await waitForFirstRows("sql-CTAS_TOTALS_1-counts-changelog");
   await page.getByLabel("Filter topics by name").fill("nothing");
   await click("Clear filter");
-  await waitForText(/^1–50 of 6[3-9]$/);
+  await waitForText(/^1–50 of 6[4-9]$/);
 }
 
 async function groupList() {

@@ -14,7 +14,7 @@ const COLUMNS = [
   { name: "State", sort: "state", kind: "wide", width: "9rem", render: (group) => (group.state ? stateBadge(group.state) : UNKNOWN) },
   { name: "Members", sort: "members", kind: "number wide", width: "6.75rem", render: (group) => count(group.members) },
   { name: "Lag", sort: "lag", kind: "number", width: "8rem", render: (group) => formatLag(group.lag) },
-  { name: "Time lag", sort: "time_lag", kind: "number", width: "7.5rem", render: (group) => duration(group.lag?.seconds) },
+  { name: "Time lag", sort: "time_lag", kind: "number", width: "7.5rem", render: (group) => duration(group.lag?.records === 0 ? 0 : group.lag?.seconds) },
   { name: "Trend", sort: "trend", kind: "wide", width: "17rem", worstFirst: true, render: trend },
 ];
 
@@ -39,10 +39,9 @@ export function groups(page) {
 }
 
 function summary(totals) {
-  const needsHistory = "needs lag history from the brokers";
   const trendStat = (label, value, tone) => (value || totals.with_trend || !totals.groups
     ? { label, value: count(value), tone: value ? tone : null }
-    : { label, value: UNKNOWN, hint: needsHistory });
+    : { label, value: UNKNOWN, hint: "no lag history" });
   return stats([
     { label: "Groups", value: count(totals.groups), hint: `${count(totals.active)} with members` },
     { label: "Total lag", value: formatLag(totals), hint: "records" },

@@ -5,7 +5,7 @@ import { Graph, layout } from "../vendor/dagre.js";
 /** The limits of one drawing, above which it is slow to lay out and too dense to read. */
 const MAX_NODES = 100;
 const MAX_EDGES = 250;
-export const NODE = { width: 216, height: 78 };
+export const NODE = { width: 208, height: 78 };
 const GAP = 32;
 
 const nodeKey = (kind, name) => `${kind}:${name}`;
@@ -102,7 +102,7 @@ function components(nodes) {
 }
 
 function layOutComponent(members) {
-  const graph = new Graph().setGraph({ rankdir: "LR", nodesep: 16, ranksep: 56, edgesep: 12 });
+  const graph = new Graph().setGraph({ rankdir: "LR", nodesep: 16, ranksep: 52, edgesep: 12 });
   for (const node of members) graph.setNode(node.key, { ...NODE });
   for (const node of members) for (const to of node.outputs) if (graph.hasNode(to.key)) graph.setEdge(node.key, to.key, {});
   layout(graph);

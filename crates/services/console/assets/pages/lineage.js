@@ -11,8 +11,8 @@ import { healthBadge } from "./topics.js";
 const POLL_MS = 10_000;
 /** The graph shrinks to fit the page by default, unless its text would become smaller than this fraction. */
 const MIN_READABLE_SCALE = 0.65;
-/** The width in pixels that the padding and border of the page and the graph's panel take. */
-const MARGINS = 108;
+/** The width in pixels that the padding and border of the graph's panel take. */
+const PANEL_MARGINS = 44;
 
 const KINDS = {
   topic: { label: "Topic", icon: "Layers", href: (name) => path("topics", name), status: topicStatus },
@@ -47,7 +47,7 @@ export function lineage(page) {
   const content = () => {
     const { nodes, total } = state.selection;
     if (!nodes.size) return h("div.card", null, nothingToDraw(options, change));
-    const width = Math.max(NODE.width, document.getElementById("main").clientWidth - MARGINS);
+    const width = availableWidth();
     state.drawing = cachedLayout(state.drawing, nodes, width);
     const fit = Math.min(1, width / state.drawing.width);
     const zoom = state.zoom ?? (fit >= MIN_READABLE_SCALE ? "fit" : "full");
@@ -102,6 +102,11 @@ function seeds(graph, { find, focus, all }) {
   const isSeed = (node) => (text ? node.name.toLowerCase().includes(text) : all || isConnected(node));
   const priority = (node) => node.lag?.records ?? (isConnected(node) ? -1 : -2);
   return [...graph.values()].filter(isSeed).sort((a, b) => priority(b) - priority(a));
+}
+
+function availableWidth() {
+  const main = document.getElementById("main");
+  return Math.max(NODE.width, main.clientWidth - 2 * Number.parseFloat(getComputedStyle(main).paddingLeft) - PANEL_MARGINS);
 }
 
 /** Returns the previous layout unless the nodes, edges or width have changed. */
@@ -193,7 +198,7 @@ function detail({ kind, item, lag }) {
   if (kind === "topic") return `${plural(item.partitions, "partition")}, ${plural(item.replicas, "replica")}`;
   if (item.type === "source") return `Source, ${plural(item.tasks.length, "task")}`;
   if (!lag) return "No committed offsets";
-  return `Lag ${formatLag(lag)}${lag.seconds >= 1 ? `, ${duration(lag.seconds)}` : ""}`;
+  return `Lag ${formatLag(lag)}${lag.seconds >= 1 ? ` (${duration(lag.seconds)} behind)` : ""}`;
 }
 
 function topicStatus({ item }) {

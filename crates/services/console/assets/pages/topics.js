@@ -11,10 +11,10 @@ const COLUMNS = [
   { name: "Topic", sort: "name", render: topicName },
   { name: "Partitions", sort: "partitions", kind: "number wide", width: "6.75rem", render: (topic) => count(topic.partitions) },
   { name: "Replicas", sort: "replicas", kind: "number wide", width: "6.25rem", render: (topic) => count(topic.replicas) },
-  { name: "Cleanup policy", sort: "cleanup_policy", kind: "wide", width: "9rem", render: (topic) => topic.cleanup_policy ?? UNKNOWN },
+  { name: "Cleanup policy", sort: "cleanup_policy", kind: "wide", width: "10rem", render: (topic) => topic.cleanup_policy ?? UNKNOWN },
   { name: "Size", sort: "size", kind: "number", width: "6rem", render: (topic) => size(topic.size) },
-  { name: "Records in", sort: "records_in", kind: "number wide", width: "7.75rem", render: (topic) => rate(topic.records_in) },
-  { name: "Consumers", sort: "consumers", kind: "wide", width: "20%", worstFirst: true, render: consumers },
+  { name: "Records in", sort: "records_in", kind: "number wide", width: "7.25rem", render: (topic) => rate(topic.records_in) },
+  { name: "Consumers", sort: "consumers", kind: "wide", width: "22%", worstFirst: true, render: consumers },
   { name: "Health", sort: "health", width: "10rem", worstFirst: true, render: healthBadge },
 ];
 
