@@ -37,9 +37,10 @@ async function traffic() {
   await page.goto(base);
   await waitForText("Needs attention");
   const deadline = Date.now() + 2 * DEADLINE;
-  const rate = page.locator("time-chart[aria-label^='Records: In']:not([aria-label^='Records: In 0/s']):not([aria-label^='Records: In –'])");
+  const nonzeroRates = isKafka ? /^Records: In [1-9]/ : /^Records: In [1-9].*, Out \(estimate\) [1-9]/;
+  const rate = page.getByRole("img", { name: nonzeroRates });
   while (!(await rate.count())) {
-    ensure(Date.now() < deadline, "the chart shows no incoming records");
+    ensure(Date.now() < deadline, "the chart shows no traffic");
     thalweg("produce traffic", "a record\n".repeat(100));
     thalweg("consume traffic --from -100");
     // Selecting a time range loads the data now, instead of at the next poll.
