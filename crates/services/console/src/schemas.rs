@@ -9,7 +9,7 @@ mod views;
 
 use crate::query::{Query, read_json_body};
 use crate::response::{HandlerResult, HttpError, ok_json_response};
-use crate::{ConsoleService, UserContext, produce};
+use crate::{ConsoleService, UserContext};
 use client::Error;
 use http_server::Request;
 use schema_formats::data::SchemaRecordDecoder;
@@ -119,9 +119,6 @@ pub(crate) async fn route(
     mut request: Request,
 ) -> HandlerResult {
     let (query, client_ip) = (Query::parse(&request.query), request.client_ip);
-    if let ["topics", topic] = path {
-        return produce::describe_topic_schemas(service, ctx, client_ip, topic).await;
-    }
     let SchemaSnapshot { state, has_foreign_writer, .. } = service.read_schemas().await?;
     let schemas = SchemaRequest { service, ctx, client_ip, state, has_foreign_writer };
     let body = read_json_body(&mut request).await?;

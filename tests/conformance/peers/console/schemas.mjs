@@ -131,6 +131,23 @@ async function editing() {
   await waitForText('"fax"');
 }
 
+/** A dead letter is redriven with its exact bytes, and one whose source is gone is reported. */
+async function redriving() {
+  const { value } = (await call(`${base}/api/topics/customers/records/0/0`)).body;
+  const hex = Buffer.from(value.base64, "base64").toString("hex");
+  const deadLetter = (source) => `${JSON.stringify({ value: { hex }, headers: [{ key: "__connect.errors.topic", value: source }] })}\n`;
+  thalweg(["topic", "create", "failed", "--partitions", "1"]);
+  thalweg(["produce", "failed", "--input", "json"], deadLetter("customers") + deadLetter("gone"));
+  await page.goto(`${base}/topics/failed`);
+  await click("Select all 2 dead letters");
+  await click("Redrive 2 dead letters");
+  await waitForText("skipped", "dialog");
+  await click("Redrive");
+  await waitForText("1 of 2 records redriven", "dialog");
+  const redriven = await expectStatus(call(`${base}/api/topics/customers/records/0/3`), 200);
+  ensure(redriven.value.base64 === value.base64, `unexpected record: ${JSON.stringify(redriven)}`);
+}
+
 async function browsing() {
   await page.goto(`${base}/schemas`);
   await waitForText("4 subjects");
@@ -290,4 +307,4 @@ async function permissions() {
   }
 }
 
-await run(createData, serverEnforcesSchemas, recordBrowser, editing, browsing, evolving, deleting, readOnlyAndForeignRegistry, permissions);
+await run(createData, serverEnforcesSchemas, recordBrowser, editing, redriving, browsing, evolving, deleting, readOnlyAndForeignRegistry, permissions);
