@@ -67,6 +67,7 @@ function queryList(page, { data: { has_server: hasServer, queries }, lags }) {
     return card({}, emptyState({ icon: "Server", title: "This cluster has no SQL server", text }));
   }
   const text = "CREATE MATERIALIZED VIEW, CREATE STREAM … AS SELECT and CREATE TABLE … AS SELECT start a query that keeps running.";
+  const hasTimeLag = queries.some(({ group }) => Number.isFinite(lags.get(group)?.seconds));
   const dropped = (query) => (droppedCount(query) ? h("a.warn", { href: queryUrl(query) }, count(droppedCount(query))) : "0");
   const failures = queries.filter(({ error }) => error).map((query) => callout("bad", h("a", { href: queryUrl(query) }, query.id), `: ${query.error}`));
   return [failures, simpleTable({
@@ -79,7 +80,7 @@ function queryList(page, { data: { has_server: hasServer, queries }, lags }) {
       { name: "Sources", kind: "wide", render: sourceLinks },
       { name: "Sink", kind: "wide", render: (query) => sourceLink(query.sink) },
       { name: "Lag", kind: "number", render: (query) => formatLag(lags.get(query.group)) },
-      { name: "Time lag", kind: "number wide", render: (query) => duration(lags.get(query.group)?.seconds) },
+      hasTimeLag && { name: "Time lag", kind: "number wide", render: (query) => duration(lags.get(query.group)?.seconds) },
       { name: "Dropped", kind: "number wide", render: dropped },
       !page.session.read_only && { name: "Actions", kind: "row-actions wide", render: (query) => actionButtons(page, query, queries, true) },
     ].filter(Boolean),
@@ -99,11 +100,11 @@ function queryDetails(page, query, lag, queries) {
     query.error && callout("bad", query.error),
     stats([
       { label: "Lag", value: formatLag(lag), hint: lag ? "records" : "no committed offsets, or no access to the group" },
-      { label: "Time lag", value: duration(lag?.seconds), hint: "age of the oldest unread record" },
+      Number.isFinite(lag?.seconds) && { label: "Time lag", value: duration(lag.seconds), hint: "age of the oldest unread record" },
       { label: "Dropped", value: count(droppedCount(query)), hint: "records since the query was created", tone: droppedCount(query) ? "warn" : null },
     ]),
     grid(
-      card({ title: "Definition" }, h("pre", { tabindex: 0 }, query.statement), details([
+      card({ title: "Definition" }, h("pre", { tabindex: 0 }, query.statement.trim()), details([
         ["Sources", sourceLinks(query)],
         ["Sink", sourceLink(query.sink)],
         ["Consumer group", h("a", { href: path("groups", query.group) }, query.group)],
