@@ -80,6 +80,9 @@ async function list() {
     const response = await context.request.get(`${base}/api/connectors${path}`);
     ensure(response.ok() && !SECRETS.test(await response.text()), `/api/connectors${path} returned ${await response.text()}`);
   }
+  // Only its plugin's declaration reveals that the certificate chain is a password.
+  const { config } = await (await context.request.get(`${base}/api/connectors/eu%20heartbeats`)).json();
+  ensure(config["ssl.keystore.certificate.chain"] === "********" && config["source.cluster.alias"] === "eu", JSON.stringify(config));
 }
 
 async function lineage() {
