@@ -245,7 +245,11 @@ async function tieredStorage() {
   await click("Review");
   await inDialog("remote.log.copy.disable");
   await confirm("Disable");
-  await waitForText("Uploads stopped");
+  await open("Resume uploads");
+  await click("Review");
+  await inDialog("No records are lost");
+  await confirm("Save");
+  await page.getByRole("button", { name: "Edit local retention" }).waitFor();
   await open("Disable");
   await choose("Remote data", "Delete it");
   await click("Review");
@@ -304,7 +308,7 @@ async function offlineBroker() {
   await waitForText("Suggested action");
   await check("the cluster with an offline broker");
   await page.goto(`${base}/topics/clicks/partitions`);
-  await waitForText("3 out of sync");
+  await waitForText("3 (out of sync)");
   await waitForText("under-replicated");
   await check("a topic with an offline replica");
 }

@@ -5,7 +5,7 @@ import { openDialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { UNKNOWN, count, duration, plural, size } from "../lib/format.js";
 import { badge, bar, button, callout, card, grid, loading, pageHeader, select, simpleTable, stats, tabs } from "../lib/ui.js";
-import { configTable, unavailable } from "./configs.js";
+import { configTable, description, unavailable } from "./configs.js";
 import { openPlanDialog, reassignmentsTab } from "./reassignments.js";
 
 const TABS = [["", "Brokers", brokersTab], ["configs", "Configuration", configsTab], ["reassignments", "Reassignments", reassignmentsTab]];
@@ -86,7 +86,7 @@ function keyFigures({ brokers, partitions, quorum, electable }) {
 
 function problemsCard({ listed, count: total }) {
   const problem = (item) => callout(problemTone(item),
-    h("p", null, h("strong", null, item.subject), ` ${item.reason}.`), h("p", null, "Suggested action: ", item.fix));
+    h("p", null, h("strong", null, item.subject), ` ${item.reason}.`), h("p", null, "Suggested action: ", description(item.fix)));
   return card({ title: "Problems" }, listed.map(problem), total > listed.length && h("p.muted", null, `and ${count(total - listed.length)} more`));
 }
 

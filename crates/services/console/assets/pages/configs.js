@@ -89,7 +89,7 @@ export function changeTable(configs, changes) {
 }
 
 /** Renders a description, in which backticks mark code. */
-const description = (text) => text?.split("`").map((part, index) => (index % 2 ? h("code", null, part) : part));
+export const description = (text) => text?.split("`").map((part, index) => (index % 2 ? h("code", null, part) : part));
 
 function valueControl(config) {
   const properties = { name: "value", value: config.value ?? "", autofocus: true };

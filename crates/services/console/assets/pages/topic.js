@@ -149,7 +149,7 @@ function partitionsTab(page, name, state) {
     selected = item;
     page.attempt(openMove);
   };
-  const replica = (item, id) => (item.in_sync.includes(id) ? badge(String(id), null, "In sync") : badge(`${id} out of sync`, "warn"));
+  const replica = (item, id) => (item.in_sync.includes(id) ? badge(String(id), null, "In sync") : badge(`${id} (out of sync)`, "warn"));
   const leader = (item) => (item.leader === null ? badge("none", "bad")
     : [h("span", null, `Broker ${item.leader}`), item.leader !== item.replicas[0] && badge("not preferred")]);
   const moveButton = (item) => !page.session.read_only
