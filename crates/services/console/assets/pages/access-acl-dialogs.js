@@ -69,7 +69,7 @@ function formFields(data, initial, current, original) {
   const role = data.roles.find(({ name }) => name === current.role);
   return [
     h("div.field-row", null,
-      field("Principal", h("input", { name: "principal", value: initial.principal, required: true, autofocus: true, list: "users", autocomplete: "off" }),
+      field("Principal", h("input", { name: "principal", value: initial.principal, required: true, autofocus: true, list: "users" }),
         "A user name, or * for all users"),
       field("Host", h("input", { name: "host", value: initial.host, required: true }), "IP address, CIDR range, or *"),
       field("Permission", select([["ALLOW", "Allow"], ["DENY", "Deny"]], { name: "permission", value: initial.permission }))),
@@ -104,7 +104,8 @@ function customFields(data, initial, type) {
     h("div.field-row", { "data-key": "resource" },
       field("Resource type", select(TYPE_ORDER.map((name) => [name, sentenceCase(name)]), { name: "type", value: initial.type })),
       type !== "CLUSTER" && resourceFields("Resource", "", initial.type === "CLUSTER" ? {} : initial)),
-    h("fieldset", { "data-key": "operations" }, h("legend", null, "Operations"), h("div.choices", null, ["ALL", ...data.operations[type]].map(option))),
+    h("fieldset", { "data-key": "operations" }, h("legend", null, "Operations"),
+      h("div.choices", null, ["ALL", ...data.operations[type]].map(option))),
   ];
 }
 

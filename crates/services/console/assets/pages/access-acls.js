@@ -76,7 +76,8 @@ export function checkTab(page) {
       field("Principal", h("input", { name: "principal", required: true, placeholder: "alice" })),
       field("Resource type", select(typeOptions(data), { name: "type", value: state.type, onchange: setType })),
       field("Resource name", h("input", { name: "name", required: true, disabled: state.type === "CLUSTER" })),
-      field("Operation", select(data.operations[state.type].map((name) => [name, sentenceCase(name)]), { name: "operation", "data-key": state.type })),
+      field("Operation", select(data.operations[state.type].map((name) => [name, sentenceCase(name)]),
+        { name: "operation", "data-key": state.type })),
       field("Client IP address", h("input", { name: "host", placeholder: "127.0.0.1" }))),
     h("div.actions", null, button("Check", { kind: "primary", icon: "Check", type: "submit" })));
   const view = (data) => unavailable(data.acls, "ACLs", "DESCRIBE") ?? card(

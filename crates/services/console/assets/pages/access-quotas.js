@@ -91,7 +91,8 @@ function editQuota(page, data, original) {
   const typesOf = (values) => (original ? entityTypes(original.entity) : (values.scope ?? "user").split(","));
   const quotasOf = (values) => QUOTAS.filter((one) => Boolean(one.isForIp) === typesOf(values).includes("ip"));
   const nameField = (type) => h("div", { "data-key": type },
-    field(ENTITY_TYPES[type], h("input", { name: type, autocomplete: "off" }), "Leave empty to set the default, for each one without its own quota."));
+    field(ENTITY_TYPES[type], h("input", { name: type, autocomplete: "off" }),
+      "Leave empty to set the default, for each one without its own quota."));
   const target = (values) => {
     const entity = original?.entity ?? Object.fromEntries(typesOf(values).map((type) => [type, values[type].trim() || null]));
     const amount = ({ key, unit }) => (unit ? Number(values[key]) : Math.round(values[key] * values[`${key}-unit`]));

@@ -40,7 +40,10 @@ export function usersTab(page) {
     id: (user) => user.principal,
     empty: "No users match the filter.",
     columns: [
-      { name: "User", sortBy: (user) => user.name, render: (user) => [h("span", null, user.name), user.principal === page.session.user && badge("you")] },
+      {
+        name: "User", sortBy: (user) => user.name,
+        render: (user) => [h("span", null, user.name), user.principal === page.session.user && badge("you")],
+      },
       { name: "Authentication", kind: "wide", sortBy: (user) => user.mechanisms.join(), render: authentication },
       {
         name: "ACLs", kind: "number", width: "5rem", sortBy: (user) => user.acls.length,
@@ -85,7 +88,8 @@ function setPassword(page, user) {
         ? callout("warn", "The old password stops working immediately. Open connections stay authenticated.",
           user.principal === page.session.user && " This is your own user: log in again afterward.")
         : field("Name", h("input", { name: "user", required: true, autofocus: true, autocomplete: "off" })),
-      field("Password", h("input", { name: "password", type: "password", autocomplete: "new-password" }), "Leave empty to generate a strong password."),
+      field("Password", h("input", { name: "password", type: "password", autocomplete: "new-password" }),
+        "Leave empty to generate a strong password."),
       field("SCRAM mechanisms", select(mechanisms, { name: "mechanism" }), "PostgreSQL clients need SCRAM-SHA-256."),
     ],
     submit: async (values) => {
@@ -107,7 +111,8 @@ function showPassword(page, name, password) {
     h("h2", { id: "dialog-title" }, `Password of ${name}`),
     callout("warn", "Store the password now. It cannot be shown again."),
     field("Generated password", h("input.data", { value: password, readonly: true, onclick: (event) => event.target.select() })),
-    h("div.buttons", null, navigator.clipboard && button("Copy", { icon: "Copy", onclick: copy }), button("Done", { kind: "primary", onclick: close })));
+    h("div.buttons", null, navigator.clipboard && button("Copy", { icon: "Copy", onclick: copy }),
+      button("Done", { kind: "primary", onclick: close })));
 }
 
 function deleteUser(page, data, user) {

@@ -45,7 +45,8 @@ fn topic_and_config_changes_are_logged() {
     );
     records.iter().for_each(|(record, _)| image.apply(record, &mut MetadataChanges::default()));
     assert_eq!(describe_changes(&image, &[partition_record(1, 2)]), ["increased topic rides to 3 partitions"]);
-    let election = PartitionChangeRecord { topic_id: Uuid(1), leader: 1, ..PartitionChangeRecord::default() };
+    let election =
+        PartitionChangeRecord { topic_id: Uuid(1), partition_id: 0, leader: 1, ..PartitionChangeRecord::default() };
     let reassignment =
         PartitionChangeRecord { replicas: Some(vec![2, 1]), adding_replicas: Some(vec![2]), ..election.clone() };
     assert_eq!(
