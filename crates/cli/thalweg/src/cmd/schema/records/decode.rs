@@ -73,9 +73,11 @@ pub(crate) struct DecodedField<'r> {
     pub(crate) stored: Option<&'r [u8]>,
     /// One line of JSON, if the field was decoded with a schema.
     pub(crate) json: Option<Vec<u8>>,
-    /// The registered schema that was used, and the record's schema header.
-    registered: Option<(SchemaId, Arc<Schema>, Option<&'r [u8]>)>,
+    registered: Option<UsedSchema<'r>>,
 }
+
+/// The registered schema that decoded a field, and the record's schema header.
+type UsedSchema<'r> = (SchemaId, Arc<Schema>, Option<&'r [u8]>);
 
 impl<'r> DecodedField<'r> {
     pub(crate) fn unchanged(stored: Option<&'r [u8]>) -> DecodedField<'r> {
