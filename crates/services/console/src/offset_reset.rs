@@ -71,7 +71,8 @@ impl OffsetResetTarget {
             OffsetResetTarget::Shift(by) => at.committed?.saturating_add(*by),
             OffsetResetTarget::Group(_) => at.target_offset?,
         };
-        Some(target.clamp(at.start, at.end))
+        // The end can precede the start, if the topic was recreated between the two lookups.
+        Some(target.max(at.start).min(at.end))
     }
 }
 
@@ -189,9 +190,8 @@ pub(crate) async fn execute_reset(ctx: &UserContext, group: &str, body: &Value) 
     let count = set.len() + removed.len();
     if is_share {
         ctx.admin.alter_share_offsets(group, &set).await?;
-        let topics: BTreeSet<String> = removed.into_iter().map(|tp| tp.0).collect();
-        if !topics.is_empty() {
-            ctx.admin.delete_share_offsets(group, &topics).await?;
+        if !removed.is_empty() {
+            delete_share_offsets(ctx, group, &removed.into_iter().collect()).await?;
         }
         return Ok(ok_json_response(&json!({"moved": count})));
     }
@@ -207,6 +207,25 @@ pub(crate) async fn execute_reset(ctx: &UserContext, group: &str, body: &Value) 
     Ok(ok_json_response(&json!({"moved": count})))
 }
 
+/// Deletes a share group's offsets in the `removed` partitions. Kafka can only delete those of whole topics, so the
+/// offsets of the topics' other partitions are set again afterward.
+async fn delete_share_offsets(
+    ctx: &UserContext,
+    group: &str,
+    removed: &BTreeSet<TopicPartition>,
+) -> Result<(), HttpError> {
+    let topics: BTreeSet<String> = removed.iter().map(|tp| tp.0.clone()).collect();
+    let mut kept = committed_offsets(ctx, group, true).await?;
+    kept.retain(|tp, _| topics.contains(&tp.0) && !removed.contains(tp));
+    ctx.admin.delete_share_offsets(group, &topics).await?;
+    if kept.is_empty() {
+        return Ok(());
+    }
+    ctx.admin.alter_share_offsets(group, &kept).await.map_err(|error| {
+        HttpError::new(503, format!("deleted offsets of {group}, but failed to restore {kept:?}: {error}"))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::{OffsetResetTarget, PartitionOffsets};
@@ -220,6 +239,7 @@ mod tests {
         assert_eq!((to(json!({"offset": 5})), to(json!({"offset": 500}))), (Some(10), Some(100)));
         assert_eq!((to(json!({"shift": -20})), to(json!({"shift": i64::MAX}))), (Some(30), Some(100)));
         assert_eq!((to(json!({"time": 5})), to(json!({"group": "other"}))), (Some(70), Some(70)));
+        assert_eq!(OffsetResetTarget::Earliest.offset(&PartitionOffsets { end: 0, ..at }), Some(0));
         let empty = PartitionOffsets { committed: None, target_offset: None, ..at };
         assert_eq!(OffsetResetTarget::Shift(1).offset(&empty), None, "there is no committed offset to shift");
         assert_eq!(OffsetResetTarget::Group("g".to_owned()).offset(&empty), None);

@@ -91,7 +91,16 @@ async function resetAndDelete() {
   await page.goto(`${base}/groups/billing`);
   await click("Reset offsets");
   await page.getByRole("combobox", { name: "Reset to" }).selectOption("offset");
-  await page.locator("input[data-key=offset]").fill("1");
+  await page.locator("input[data-key=offset]").fill("2");
+  // Edit the form while its plan is loading. The dialog must not show that plan.
+  const editDuringReview = async (route) => {
+    await page.locator("input[data-key=offset]").fill("1");
+    await route.continue();
+  };
+  await page.route("**/plan", editDuringReview, { times: 1 });
+  await Promise.all([page.waitForResponse("**/plan"), click("Review")]);
+  await page.locator("dialog [data-key=submit][aria-disabled=false]").waitFor();
+  ensure(!(await page.locator("dialog").innerText()).includes("will be reset"), "the dialog shows the plan for other values");
   await click("Review");
   await waitForText(/1 partition will be reset: up to 3 records will be consumed again/, "dialog");
   await check("the reset plan");
@@ -112,6 +121,25 @@ async function resetAndDelete() {
   await click("Delete group");
   await waitForText("Deleted group billing.", ".toasts");
   ensure(!thalweg("group list").includes("billing"), "the group still exists");
+}
+
+/** Tests that deleting one of a share group's offsets, as undoing a reset may, keeps the topic's other offsets. */
+async function shareGroupOffsets() {
+  // This Kafka broker is not configured for share groups.
+  if (isKafka) return;
+  thalweg("topic create jobs --partitions 2");
+  thalweg("produce jobs --partition 0", "job\n".repeat(3));
+  thalweg("config set --group workers share.auto.offset.reset=earliest");
+  thalweg("consume jobs --share workers --count 1");
+  const post = async (action, data) => {
+    const response = await context.request.post(`${base}/api/groups/workers/${action}`, { headers: { "X-Thalweg-Console": "1" }, data });
+    ensure(response.ok(), `${action} failed: ${await response.text()}`);
+    return response.json();
+  };
+  await post("offsets", { offsets: [{ topic: "jobs", partition: 0, to: 2 }, { topic: "jobs", partition: 1, to: 0 }] });
+  await post("offsets", { offsets: [{ topic: "jobs", partition: 1, to: null }] });
+  const offsets = JSON.stringify((await post("plan", { to: "latest", topics: ["jobs"] })).moves.map((move) => move.from));
+  ensure(offsets === "[2,null]", `the share group's offsets are ${offsets}`);
 }
 
 /** Tests that the history needs Describe on the cluster, and that group changes need the user's own permissions. */
@@ -137,4 +165,4 @@ async function permissions() {
   await check("the overview without permissions");
 }
 
-await run(createGroups, traffic, overview, readOnlyMode, resetAndDelete, permissions);
+await run(createGroups, traffic, overview, readOnlyMode, resetAndDelete, shareGroupOffsets, permissions);

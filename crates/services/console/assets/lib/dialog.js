@@ -32,7 +32,12 @@ export function openDialog(page, { title, action, danger, wide, fields, review, 
     await step().catch((error) => set({ errorMessage: error.message }));
     set({ isBusy: false });
   };
-  const showEffect = async () => set({ effect: [await review(state.values)].flat(Infinity).filter(Boolean) });
+  const showEffect = async () => {
+    const reviewed = JSON.stringify(state.values);
+    const effect = [await review(state.values)].flat(Infinity).filter(Boolean);
+    // If the user has edited the form in the meantime, the effect is not that of the values that would be submitted.
+    if (JSON.stringify(state.values) === reviewed) set({ effect });
+  };
   const apply = async () => {
     if (confirmName !== undefined && state.values.confirmation !== confirmName) throw new Error(`The name does not match ${confirmName}.`);
     const message = await submit(state.values);
