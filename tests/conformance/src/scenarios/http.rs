@@ -61,9 +61,10 @@ pub(super) fn rest_state_outlives_requests(context: &ScenarioContext<'_>) -> Res
 /// The login module for PLAIN in JAAS configs.
 const PLAIN_LOGIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 
-/// Returns the configs of a node with the users admin (a super user) and alice.
-pub(super) fn user_configs() -> [String; 8] {
-    let users = r#"username="admin" password="a:dmin" user_admin="a:dmin" user_alice="ali""#;
+/// Returns the configs of a node with the users admin (a super user) and alice. The user node has a password too, but
+/// may log in only with a certificate.
+pub(super) fn user_configs() -> [String; 9] {
+    let users = r#"username="admin" password="a:dmin" user_admin="a:dmin" user_alice="ali" user_node="nod""#;
     [
         "listeners=SASL_PLAINTEXT://127.0.0.1:0",
         "security.inter.broker.protocol=SASL_PLAINTEXT",
@@ -71,6 +72,7 @@ pub(super) fn user_configs() -> [String; 8] {
         "sasl.mechanism.inter.broker.protocol=PLAIN",
         "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
         "super.users=User:admin",
+        "thalweg.certificate.only.users=User:node",
         "thalweg.audit.log=audit.log",
         &format!("listener.name.sasl_plaintext.plain.sasl.jaas.config={PLAIN_LOGIN_MODULE} {users};"),
     ]
@@ -81,10 +83,11 @@ pub(super) fn user_configs() -> [String; 8] {
 type ContentTypeAndBody = Option<(&'static str, &'static str)>;
 
 /// Console requests: the user, path, body and expected status.
-const CONSOLE_REQUESTS: [(&str, &str, ContentTypeAndBody, &str); 7] = [
+const CONSOLE_REQUESTS: [(&str, &str, ContentTypeAndBody, &str); 8] = [
     ("", "/topics", None, "200"),
     ("", "/api/topics", None, "401"),
     ("alice:wrong", "/api/topics", None, "401"),
+    ("node:nod", "/api/topics", None, "401"),
     ("alice:ali", "/api/topics/rides", None, "200"),
     ("alice:ali", "/api/topics/fares", None, "403"),
     ("admin:a:dmin", "/api/topics/fares", None, "200"),
