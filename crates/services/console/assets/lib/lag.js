@@ -10,7 +10,7 @@ const TRENDS = {
   steady: ["Steady lag"],
   falling_behind: ["Slow", "warn"],
   stalled: ["Stalled", "bad"],
-  abandoned: ["Abandoned", "warn"],
+  abandoned: ["No members", "warn"],
 };
 
 /** The time lag from which a group needs attention whatever its trend, as in src/overview/groups.rs. */
