@@ -22,6 +22,7 @@ const LOGGERS: &[&str] = &[
     "thalweg_console",
     "thalweg_coordinator_runtime",
     "thalweg_http_server",
+    "thalweg_kerberos",
     "thalweg_log_dirs",
     "thalweg_network",
     "thalweg_partition",
