@@ -15,7 +15,7 @@ const SECTIONS = [
   { path: "topics", title: "Topics", icon: "Layers", key: "t", list: async () => (await import("./pages/topics.js")).topics, detail: async () => (await import("./pages/topic.js")).topic },
   { path: "groups", title: "Consumer groups", icon: "Users", key: "g", list: async () => (await import("./pages/groups.js")).groups, detail: async () => (await import("./pages/group.js")).group },
   { path: "schemas", title: "Schemas", icon: "FileJson", key: "r", list: async () => (await import("./pages/schemas.js")).schemas, detail: async () => (await import("./pages/subject.js")).subject },
-  { path: "sql", title: "SQL", icon: "SquareTerminal", key: "s", list: async () => (await import("./pages/sql.js")).sql, isAvailable: (session) => session?.has_sql },
+  { path: "sql", title: "SQL", icon: "SquareTerminal", key: "s", list: async () => (await import("./pages/sql.js")).sql, isAvailable: (session) => session.has_sql },
   { path: "lineage", title: "Lineage", icon: "Workflow", key: "l", list: async () => (await import("./pages/lineage.js")).lineage },
   { path: "connect", title: "Connect", icon: "Cable", key: "n", list: async () => (await import("./pages/connect.js")).connect, detail: async () => (await import("./pages/connector.js")).connector },
   { path: "transactions", title: "Transactions", icon: "ArrowLeftRight", key: "x", list: async () => (await import("./pages/transactions.js")).transactions },
@@ -24,8 +24,9 @@ const SECTIONS = [
 ];
 
 const TOAST_MS = 6000;
-/** A polling job waits this many times as long as its last run took. A page can have two jobs. */
+/** A polling job waits this many times as long as the fastest of its recent runs took. A page can have two jobs. */
 const BACKOFF_FACTOR = 200;
+const BACKOFF_RUNS = 4;
 const BACKOFF_MAX_MS = 30_000;
 
 const app = document.getElementById("app");
@@ -76,12 +77,18 @@ class Page {
    * so that an open page uses at most 1% of a server core.
    */
   every(millis, job) {
+    let durations = [];
     const poll = async () => {
       if (this.signal.aborted) return;
-      const startedAt = performance.now();
-      if (!document.hidden) await this.attempt(job);
-      const remaining = Math.min(BACKOFF_MAX_MS, BACKOFF_FACTOR * (performance.now() - startedAt));
-      if (!this.signal.aborted) this.#timers.set(job, setTimeout(poll, Math.max(millis, remaining)));
+      const isVisible = !document.hidden;
+      if (isVisible) {
+        const startedAt = performance.now();
+        await this.attempt(job);
+        durations = [...durations, performance.now() - startedAt].slice(-BACKOFF_RUNS);
+      }
+      // One slow run says little about the server's cost. The first, for example, competes with loading the page.
+      const backoff = isVisible && durations.length > 1 ? Math.min(BACKOFF_MAX_MS, BACKOFF_FACTOR * Math.min(...durations)) : 0;
+      if (!this.signal.aborted) this.#timers.set(job, setTimeout(poll, Math.max(millis, backoff)));
     };
     this.#timers.set(job, null);
     // Defer the first run until the page has been constructed.
@@ -186,7 +193,8 @@ function clusterSwitcher() {
   return CLUSTER_NAME && h("div.cluster-switcher", { "data-key": `clusters ${options.length}` }, field("Cluster", select(options, { value: CLUSTER_NAME, onchange })));
 }
 
-const availableSections = () => SECTIONS.filter((section) => !section.isAvailable || section.isAvailable(state.session));
+/** Lists all sections until the session has loaded, so that the links usually do not move under the pointer. */
+const availableSections = () => SECTIONS.filter((section) => !section.isAvailable || !state.session || section.isAvailable(state.session));
 
 /** Renders a warning when the displayed data is stale. */
 function notice() {

@@ -78,7 +78,7 @@ async function topicList() {
   await waitForFirstRows("web-clicks", "payments", "shipments");
   await row("payments").getByText(/lag (≤ )?200$/).waitFor();
   await row("payments").getByRole("link", { name: "+1" }).waitFor();
-  await waitForCell("payments", "0 /s");
+  await waitForCell("payments", "0/s");
   await check("topics");
   await click("Cleanup policy");
   await waitForFirstRows("users", "orders");

@@ -35,7 +35,7 @@ export function chart({ title, times, series, format, steps, max, empty = "Not e
     hasData ? h("time-chart", { role: "img", "aria-label": description, props: { times, series, format, steps, max } }) : h("p.placeholder", null, empty));
 }
 
-/** Tick distances for a y-axis in seconds. */
+/** Tick distances for an axis in seconds. */
 export const DURATION_STEPS = [1, 2, 5, 10, 30, 60, 120, 300, 600, 1800, 3600, 7200, 21600, 43200, 86400, 604800, 2592000, 31536000];
 /** Tick distances for a y-axis of whole numbers. */
 export const COUNT_STEPS = Array.from({ length: 45 }, (_, index) => [1, 2, 5][index % 3] * 10 ** Math.floor(index / 3));
@@ -100,7 +100,14 @@ class TimeChart extends HTMLElement {
       scales: { y: { range: (_plot, _min, max) => [0, this.#props.max ?? (max > 0 ? max * 1.1 : 1)] } },
       series: [{}, ...this.#props.series.map(line)],
       axes: [
-        { ...axis, size: 26, space: 62, grid: { show: false }, values: (_plot, ticks, _axis, _space, step) => ticks.map((tick) => tickLabel(tick, step)) },
+        {
+          ...axis,
+          size: 26,
+          space: 62,
+          incrs: DURATION_STEPS.map((seconds) => seconds * 1000),
+          grid: { show: false },
+          values: (_plot, ticks, _axis, _space, step) => ticks.map((tick) => tickLabel(tick, step)),
+        },
         {
           ...axis,
           space: 32,

@@ -2,8 +2,9 @@
 
 export const UNKNOWN = "–";
 
-const plain = new Intl.NumberFormat("en");
-const short = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
+// By default, negative zero would be formatted as "-0".
+const plain = new Intl.NumberFormat("en", { signDisplay: "negative" });
+const short = new Intl.NumberFormat("en", { maximumSignificantDigits: 3, signDisplay: "negative" });
 
 export const count = (number) => (number === null || number === undefined ? UNKNOWN : plain.format(number));
 
@@ -20,7 +21,7 @@ export function size(bytes) {
   return `${short.format(bytes)} ${units[unit]}`;
 }
 
-export const rate = (perSecond) => (perSecond === null || perSecond === undefined ? UNKNOWN : `${perSecond > 0 && perSecond < 1 ? "< 1" : plain.format(Math.round(perSecond))} /s`);
+export const rate = (perSecond) => (perSecond === null || perSecond === undefined ? UNKNOWN : `${perSecond > 0 && perSecond < 1 ? "< 1" : plain.format(Math.round(perSecond))}/s`);
 
 export function duration(seconds) {
   if (seconds === null || seconds === undefined) return UNKNOWN;

@@ -41,11 +41,11 @@ export function groups(page) {
 function summary(totals) {
   const trendStat = (label, value, tone) => (value || totals.with_trend || !totals.groups
     ? { label, value: count(value), tone: value ? tone : null }
-    : { label, value: UNKNOWN, hint: "no lag history" });
+    : { label, value: UNKNOWN, hint: "No lag history" });
   return stats([
     { label: "Groups", value: count(totals.groups), hint: `${count(totals.active)} with members` },
-    { label: "Total lag", value: formatLag(totals), hint: "records" },
-    { label: "Highest time lag", value: duration(totals.seconds) },
+    { label: "Total lag", value: formatLag(totals), hint: "Unread records" },
+    { label: "Highest time lag", value: duration(totals.seconds), hint: "Oldest unread record" },
     trendStat("Slow or far behind", totals.behind, "warn"),
     trendStat("Stalled", totals.stalled, "bad"),
   ]);

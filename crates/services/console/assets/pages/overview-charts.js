@@ -47,7 +47,7 @@ const CHARTS = [
   { title: "Throughput", series: [["In", "bytes_in"], ["Out", "bytes_out"]], format: byteRate },
   { title: "Records", series: [["In", "records_in"], ["Out (estimate)", "records_out"]], format: recordRate },
   { title: "Latency (p99)", series: [["Produce", "produce_p99_ms"], ["Fetch", "fetch_p99_ms"]], format: latency, empty: "Too few requests in this period." },
-  { title: "Consumer lag", series: [["Records", "lag"]], format: shortCount, steps: COUNT_STEPS },
+  { title: "Consumer lag", series: [["Records (sampled each minute)", "lag"]], format: shortCount, steps: COUNT_STEPS },
   { title: "Disk usage", series: [["Fullest disk", "disk_used"]], format: percent, max: 1, steps: [0.25] },
   { title: "Brokers", series: [["Online", "brokers"]], format: shortCount, steps: COUNT_STEPS },
 ];

@@ -99,9 +99,9 @@ function queryDetails(page, query, lag, queries) {
     }),
     query.error && callout("bad", query.error),
     stats([
-      { label: "Lag", value: formatLag(lag), hint: lag ? "records" : "no committed offsets, or no access to the group" },
-      Number.isFinite(lag?.seconds) && { label: "Time lag", value: duration(lag.seconds), hint: "age of the oldest unread record" },
-      { label: "Dropped", value: count(droppedCount(query)), hint: "records since the query was created", tone: droppedCount(query) ? "warn" : null },
+      { label: "Lag", value: formatLag(lag), hint: lag ? "Unread records" : "No committed offsets, or no access to the group" },
+      Number.isFinite(lag?.seconds) && { label: "Time lag", value: duration(lag.seconds), hint: "Oldest unread record" },
+      { label: "Dropped", value: count(droppedCount(query)), hint: "Records since the query was created", tone: droppedCount(query) ? "warn" : null },
     ]),
     grid(
       card({ title: "Definition" }, h("pre", { tabindex: 0 }, query.statement.trim()), details([

@@ -171,8 +171,11 @@ function resultTable(page, results, selection, show) {
   };
   const hasDates = results.some((record) => time(record.timestamp).includes(" "));
   const timeWidth = (hasDates ? 15 : 9.5) + (selection && results.some((record) => record.is_dead_letter) ? 1.5 : 0);
+  // Short keys leave more room for the values.
+  const longestKey = Math.max(...results.map((record) => record.key?.text?.length ?? 0));
+  const keyWidth = Math.min(page.query.get("open") ? 9 : 14, 2 + Math.max(8, longestKey) / 2);
   const columns = [["Time", "", `${timeWidth}rem`], ["Partition", "number wide", "6rem"], ["Offset", "number wide", "8rem"],
-    ["Key", "key", "16%"], ["Value", "", "auto"], ["Size", "number wide", "6rem"]];
+    ["Key", "key", `${keyWidth}rem`], ["Value", "", "auto"], ["Size", "number wide", "6rem"]];
   return h("table.rows.records", null,
     h("thead", null, h("tr", null, columns.map(([title, kind, width]) => h("th", { scope: "col", class: kind, style: { width } }, title)))),
     h("tbody", null, results.map(row)));

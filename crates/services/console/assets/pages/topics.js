@@ -39,7 +39,7 @@ function summary(totals) {
   return stats([
     { label: "Topics", value: count(totals.topics) },
     { label: "Partitions", value: count(totals.partitions) },
-    { label: "Size", value: size(totals.size), hint: "without replication" },
+    { label: "Size", value: size(totals.size), hint: "Without replication" },
     { label: "Records in", value: rate(totals.records_in) },
     { label: "Under-replicated", value: count(totals.under_replicated), tone, hint: `${plural(totals.offline, "partition")} offline` },
   ]);
