@@ -245,6 +245,10 @@ async fn route(service: &Rc<ConsoleService>, path: &[&str], mut request: Request
     if !is_read_only_endpoint(path) {
         ctx.snapshot_expiry.invalidate();
     }
+    if path == ["access", "acls"] && result.is_ok() {
+        // Other users may have lost access to what their snapshots show.
+        service.user_contexts.borrow().values().for_each(|other| other.snapshot_expiry.invalidate());
+    }
     result
 }
 

@@ -20,10 +20,11 @@ pub(crate) async fn get_audit_log(service: &ConsoleService, ctx: &UserContext, q
             "no audit log is configured: set `thalweg.audit.log` on a node and open that node's console",
         )
     })?;
-    // Reading the audit log requires DESCRIBE on the cluster. Listing ACLs requires the same permission, and the audit
-    // log reveals as much about other users as the ACLs do.
-    if !ctx.admin.cluster_authorized_operations().await?.allow(Operation::Describe) {
-        return Err(HttpError::new(403, format!("{} is not authorized to DESCRIBE the cluster", ctx.user)));
+    // The audit log reveals ACLs, which require DESCRIBE, and configs and quotas, which require DESCRIBE_CONFIGS.
+    let permissions = ctx.admin.cluster_authorized_operations().await?;
+    if !permissions.allow(Operation::Describe) || !permissions.allow(Operation::DescribeConfigs) {
+        let needed = "that requires DESCRIBE and DESCRIBE_CONFIGS on the cluster";
+        return Err(HttpError::new(403, format!("{} is not authorized to view the audit log: {needed}", ctx.user)));
     }
     let text = query.get("text").unwrap_or_default().to_lowercase();
     let is_selected: fn(&Value) -> bool = match query.get("kind") {

@@ -34,13 +34,14 @@ const CACHE_TTL: Duration = Duration::from_secs(15);
 pub(crate) async fn list_groups_with_lag(ctx: &UserContext) -> Result<Vec<(ListedGroup, Option<Value>)>, HttpError> {
     let groups = ctx.admin.list_groups_with_lag(&[], &[], true).await?;
     let others: Vec<&ListedGroup> = groups.iter().filter(|group| group.lag.is_none()).collect();
-    let known =
-        ctx.lag_cache.borrow().as_ref().filter(|(at, _)| at.elapsed() < CACHE_TTL).map(|(_, lags)| Rc::clone(lags));
+    let oldest = ctx.snapshot_expiry.oldest_usable(CACHE_TTL);
+    let known = ctx.lag_cache.borrow().as_ref().filter(|(at, _)| Some(*at) >= oldest).map(|(_, lags)| Rc::clone(lags));
     let by_offsets = match known.filter(|lags| others.iter().all(|group| lags.contains_key(&group.id))) {
         Some(lags) => lags,
         None => {
+            let started_at = Instant::now();
             let lags = Rc::new(compute_summaries(ctx, &others).await?);
-            *ctx.lag_cache.borrow_mut() = Some((Instant::now(), Rc::clone(&lags)));
+            *ctx.lag_cache.borrow_mut() = Some((started_at, Rc::clone(&lags)));
             lags
         }
     };
@@ -64,7 +65,11 @@ fn lag_summary(counted: Option<&str>, by_offsets: Option<&Value>) -> Result<Opti
 async fn compute_summaries(ctx: &UserContext, groups: &[&ListedGroup]) -> Result<LagsByGroup, HttpError> {
     let mut committed: BTreeMap<&str, BTreeMap<TopicPartition, i64>> = BTreeMap::new();
     for group in groups.iter().filter(|group| group.group_type != "share") {
-        let offsets = ctx.admin.group_offsets(&group.id, Isolation::ReadUncommitted).await?;
+        let offsets = match ctx.admin.group_offsets(&group.id, Isolation::ReadUncommitted).await {
+            // Describe on the cluster lists groups whose offsets the user may not see.
+            Err(error) if error.code() == Some(client::ErrorCode::GroupAuthorizationFailed) => continue,
+            offsets => offsets?,
+        };
         committed.insert(&group.id, offsets.into_iter().map(|(tp, one)| (tp, one.offset)).collect());
     }
     let partitions: BTreeSet<&TopicPartition> = committed.values().flat_map(BTreeMap::keys).collect();

@@ -7,15 +7,20 @@ use crate::query::Query;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
 use crate::topic_details::{EARLIEST_LOCAL_TIMESTAMP, offsets_at, replica_sizes};
 use crate::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, REQUEST_TIMEOUT, UserContext, configs, produce, remote_segments};
-use client::{ConfigResource, Consumer, ConsumerOptions, Error, Isolation, Start, TopicMetadata};
+use client::{ConfigResource, Consumer, ConsumerOptions, Error, Isolation, ListedGroup, Start, TopicMetadata};
+use futures_util::{StreamExt, stream};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::ControlFlow;
+use std::time::Duration;
 
 /// The limits of the sample from which the effect of compaction is estimated.
 const SAMPLED_PARTITIONS: usize = 4;
 const SAMPLED_OFFSETS_PER_PARTITION: i64 = 10_000;
+/// The limits on the groups whose offsets are fetched for one estimate.
+const MAX_CHECKED_GROUPS: usize = 5_000;
+const MAX_CONCURRENT_CHECKS: usize = 16;
 
 /// One partition that has a leader.
 #[derive(Clone, Copy, Debug)]
@@ -79,6 +84,7 @@ pub(crate) async fn estimate(ctx: &UserContext, name: &str, query: &Query) -> Ha
         }
         false => None,
     };
+    let (groups, unchecked_groups) = affected_groups(ctx, name, &logs).await?;
     Ok(ok_json_response(&json!({
         "total_records": filled().map(|log| log.end - log.start).sum::<i64>(),
         "total_bytes": filled().map(|log| Some(log.record_bytes? * (log.end - log.start) as f64)).sum::<Option<f64>>(),
@@ -86,7 +92,8 @@ pub(crate) async fn estimate(ctx: &UserContext, name: &str, query: &Query) -> Ha
         "bytes": bytes,
         "offline_partitions": topic.partitions.len() - logs.len(),
         "compaction": compaction,
-        "groups": affected_groups(ctx, name, &logs).await?,
+        "groups": groups,
+        "unchecked_groups": unchecked_groups,
     })))
 }
 
@@ -125,41 +132,71 @@ async fn has_tiered_storage(ctx: &UserContext, topic: &str) -> Result<bool, Erro
     }
 }
 
-/// Lists the groups with offsets in the topic. `unread` counts the deleted records that a group has not read, and `lag`
-/// all of its unread records. Reads current offsets, because the lag in a list of groups can be a minute old.
+/// Lists the groups with offsets in the topic, and returns the number of groups that were not checked. Reads current
+/// offsets, because the lag in a list of groups can be a minute old.
 async fn affected_groups(
     ctx: &UserContext,
     topic: &str,
     logs: &BTreeMap<i32, PartitionLog>,
-) -> Result<Vec<Value>, Error> {
-    let mut affected = Vec::new();
-    for group in ctx.admin.list_groups(&[], &[]).await? {
-        let offsets: Result<Vec<_>, Error> = match group.group_type == "share" {
-            true => ctx
-                .admin
-                .share_offsets(&group.id)
-                .await
-                .map(|all| all.into_iter().filter_map(|(tp, one)| Some((tp, one.start?))).collect()),
-            false => ctx
-                .admin
-                .group_offsets(&group.id, Isolation::ReadUncommitted)
-                .await
-                .map(|all| all.into_iter().map(|(tp, one)| (tp, one.offset)).collect()),
-        };
-        let offsets = match offsets {
-            // Describe on the cluster lists groups whose offsets the user may not see.
-            Err(error) if error.code() == Some(client::ErrorCode::GroupAuthorizationFailed) => continue,
-            offsets => offsets?,
-        };
-        let in_topic = offsets.iter().filter(|((name, _), _)| name == topic);
-        let positions: Vec<_> = in_topic.filter_map(|((_, at), offset)| Some((logs.get(at)?, *offset))).collect();
-        if !positions.is_empty() {
-            let unread: i64 = positions.iter().map(|(log, offset)| log.unread(*offset)).sum();
-            let lag: i64 = positions.iter().map(|(log, offset)| (log.end - log.start.max(*offset)).max(0)).sum();
-            affected.push(json!({"id": group.id, "state": group.state, "unread": unread, "lag": lag}));
+) -> Result<(Vec<Value>, usize), Error> {
+    let mut groups = ctx.admin.list_groups(&[], &[]).await?;
+    // If not all groups can be checked, those with members matter most.
+    groups.sort_by_key(|group| matches!(group.state.as_str(), "Empty" | "Dead"));
+    let checks = groups.iter().map(|group| affected_group(ctx, group, topic, logs));
+    let results = run_bounded(checks, REQUEST_TIMEOUT).await?;
+    let unchecked = groups.len() - results.len();
+    let mut affected: Vec<Value> = results.into_iter().flatten().collect();
+    affected.sort_by(|a, b| a["id"].as_str().cmp(&b["id"].as_str()));
+    Ok((affected, unchecked))
+}
+
+/// Runs at most [`MAX_CHECKED_GROUPS`] of `checks`, and returns the results of those that finish within `timeout`.
+async fn run_bounded<T>(
+    checks: impl Iterator<Item = impl Future<Output = Result<T, Error>>>,
+    timeout: Duration,
+) -> Result<Vec<T>, Error> {
+    let mut running = stream::iter(checks.take(MAX_CHECKED_GROUPS)).buffer_unordered(MAX_CONCURRENT_CHECKS);
+    let mut results = Vec::new();
+    let collect = async {
+        while let Some(result) = running.next().await {
+            results.push(result?);
         }
-    }
-    Ok(affected)
+        Ok::<(), Error>(())
+    };
+    tokio::time::timeout(timeout, collect).await.unwrap_or(Ok(()))?;
+    Ok(results)
+}
+
+/// Describes a group if it has offsets in the topic. `unread` counts the deleted records that the group has not read,
+/// and `lag` all of its unread records.
+async fn affected_group(
+    ctx: &UserContext,
+    group: &ListedGroup,
+    topic: &str,
+    logs: &BTreeMap<i32, PartitionLog>,
+) -> Result<Option<Value>, Error> {
+    let offsets: Result<Vec<_>, Error> = match group.group_type == "share" {
+        true => ctx
+            .admin
+            .share_offsets(&group.id)
+            .await
+            .map(|all| all.into_iter().filter_map(|(tp, one)| Some((tp, one.start?))).collect()),
+        false => ctx
+            .admin
+            .group_offsets(&group.id, Isolation::ReadUncommitted)
+            .await
+            .map(|all| all.into_iter().map(|(tp, one)| (tp, one.offset)).collect()),
+    };
+    let offsets = match offsets {
+        // Describe on the cluster lists groups whose offsets the user may not see.
+        Err(error) if error.code() == Some(client::ErrorCode::GroupAuthorizationFailed) => return Ok(None),
+        offsets => offsets?,
+    };
+    let in_topic = offsets.iter().filter(|((name, _), _)| name == topic);
+    let positions: Vec<_> = in_topic.filter_map(|((_, at), offset)| Some((logs.get(at)?, *offset))).collect();
+    let unread: i64 = positions.iter().map(|(log, offset)| log.unread(*offset)).sum();
+    let lag: i64 = positions.iter().map(|(log, offset)| (log.end - log.start.max(*offset)).max(0)).sum();
+    Ok((!positions.is_empty()).then(|| json!({"id": group.id, "state": group.state, "unread": unread, "lag": lag})))
 }
 
 /// Reads the oldest records of a few partitions, and counts those that compaction would delete: records without
@@ -197,7 +234,16 @@ async fn sample_keys(ctx: &UserContext, topic: &str, logs: &BTreeMap<i32, Partit
 
 #[cfg(test)]
 mod tests {
-    use super::PartitionLog;
+    use super::{Duration, MAX_CHECKED_GROUPS, PartitionLog, run_bounded};
+
+    #[tokio::test]
+    async fn group_checks_are_limited_and_a_stuck_one_does_not_block_the_others() {
+        let many = (0..=MAX_CHECKED_GROUPS).map(async |index| Ok(index));
+        assert_eq!(run_bounded(many, Duration::from_secs(600)).await.unwrap().len(), MAX_CHECKED_GROUPS);
+        let first_is_stuck =
+            (0..3).map(async |index| if index == 0 { std::future::pending().await } else { Ok(index) });
+        assert_eq!(run_bounded(first_is_stuck, Duration::from_millis(10)).await.unwrap(), [1, 2]);
+    }
 
     #[test]
     fn strictest_limit_determines_the_deleted_and_unread_records() {

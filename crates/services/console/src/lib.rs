@@ -216,6 +216,7 @@ impl ConsoleService {
 
     /// Returns the user's Kafka client and cached state. Both are kept for as long as the user is logged in.
     pub(crate) async fn user_context(&self, user: Rc<User>) -> Result<Rc<UserContext>, HttpError> {
+        self.drop_expired_snapshots();
         let name = user.login_key().to_owned();
         let known = self.user_contexts.borrow().get(&name).filter(|ctx| Rc::ptr_eq(&ctx.user, &user)).map(Rc::clone);
         if let Some(ctx) = known {
@@ -246,6 +247,17 @@ impl ConsoleService {
         });
         desks.insert(name, Rc::clone(&ctx));
         Ok(ctx)
+    }
+
+    /// Frees the expired snapshots of all users, because a user's context can remain long after the last request.
+    fn drop_expired_snapshots(&self) {
+        let now = Instant::now();
+        for ctx in self.user_contexts.borrow().values() {
+            ctx.topic_snapshot.drop_expired(now);
+            ctx.record_rates.drop_expired(now);
+            ctx.group_snapshot.drop_expired(now);
+            ctx.lag_cache.borrow_mut().take_if(|(at, _)| now.duration_since(*at) > listing::MAX_CACHED_AGE);
+        }
     }
 
     /// Reloads the schemas, unless they were loaded recently.

@@ -64,6 +64,11 @@ impl<T> Cache<T> {
         self.latest.borrow().clone().filter(|snapshot| Some(snapshot.at) >= oldest)
     }
 
+    /// Frees the snapshot if it is too old for any request.
+    pub(crate) fn drop_expired(&self, now: Instant) {
+        self.latest.borrow_mut().take_if(|snapshot| now.duration_since(snapshot.at) > MAX_CACHED_AGE);
+    }
+
     /// Returns the snapshot, after replacing it with the result of `load` if it was taken before `oldest`.
     pub(crate) async fn get(
         &self,
@@ -153,7 +158,7 @@ impl<C: Copy> ListRequest<C> {
 
 #[cfg(test)]
 mod tests {
-    use super::{ListRequest, SortKey};
+    use super::{Cache, ListRequest, MAX_CACHED_AGE, SortKey};
     use crate::query::Query;
 
     fn page(query: &str) -> Result<Vec<&'static str>, String> {
@@ -169,6 +174,16 @@ mod tests {
         assert_eq!(page("descending=true"), Ok(vec!["c", "b", "d", "a"]));
         assert_eq!(page("descending=true&offset=1&limit=2"), Ok(vec!["b", "d"]));
         assert_eq!(page("offset=9"), Ok(vec![]));
+    }
+
+    #[tokio::test]
+    async fn expired_snapshot_is_freed() {
+        let cache = Cache::default();
+        let at = cache.get(None, async { Ok(()) }).await.unwrap().at;
+        cache.drop_expired(at + MAX_CACHED_AGE);
+        assert!(cache.peek(None).is_some());
+        cache.drop_expired(at + MAX_CACHED_AGE * 2);
+        assert!(cache.peek(None).is_none());
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! discover masked values by searching for guesses. If a rule names a field but the key or value is not JSON, the whole
 //! key or value is masked.
 
+use record_filter::filter::Headers;
 use record_filter::json::{self, PathStep};
 use std::borrow::Cow;
 use types::ConfigError;
@@ -95,6 +96,16 @@ impl MaskingRules {
 impl TopicMasks {
     pub(crate) fn is_empty(&self) -> bool {
         *self == TopicMasks::default()
+    }
+
+    /// Returns whether these rules hide everything that `source` hides in a record with these `headers`.
+    pub(crate) fn covers(&self, source: &TopicMasks, headers: &Headers) -> bool {
+        let covers_paths = |own: &[Vec<PathStep>], paths: &[Vec<PathStep>]| {
+            paths.iter().all(|path| own.iter().any(|outer| path.starts_with(outer)))
+        };
+        covers_paths(&self.key, &source.key)
+            && covers_paths(&self.value, &source.value)
+            && headers.iter().all(|(name, _)| self.headers.contains(name) || !source.headers.contains(name))
     }
 
     pub(crate) fn masks_key(&self) -> bool {
@@ -198,6 +209,26 @@ mod tests {
         let topic_masks = masks(&["t:value", "t:value.a", "t:key.a.b", "t:key.a"]).for_topic("t");
         assert_eq!(&*topic_masks.mask_value(Cow::Borrowed(br#"{"a":1}"#)), br#""(hidden)""#);
         assert_eq!(&*topic_masks.mask_key(Cow::Borrowed(br#"{"a":{"b":1}}"#)), br#"{"a":"(hidden)"}"#);
+    }
+
+    /// Regression test: a record could be redriven to any topic that had a rule, even one for another field.
+    #[test]
+    fn destination_must_hide_everything_that_the_source_hides() {
+        let headers = vec![("user".to_owned(), None)];
+        for (rules, expected) in [
+            (["from:value.card", "to:value.email"], false),
+            (["from:value.card", "to:key.card"], false),
+            (["from:key", "to:value"], false),
+            (["from:value.card", "to:value.card.number"], false),
+            (["from:header.user", "to:value"], false),
+            (["from:value.card", "to:value.card"], true),
+            (["from:value.card.number", "to:value"], true),
+            (["from:header.user", "to:header.user"], true),
+            (["from:header.absent", "to:value"], true),
+        ] {
+            let masks = masks(&rules);
+            assert_eq!(masks.for_topic("to").covers(&masks.for_topic("from"), &headers), expected, "{rules:?}");
+        }
     }
 
     #[test]

@@ -181,8 +181,8 @@ async fn redrive_dead_letter(
 ) -> Result<(String, Option<i32>, Option<i64>), HttpError> {
     let none = || HttpError::new(422, "the record's headers do not identify its source topic");
     let origin = dead_letters::parse_origin(&dead_letter.headers).ok_or_else(none)?;
-    let masks = &service.settings.masks;
-    if !masks.for_topic(topic).is_empty() && masks.for_topic(&origin.topic).is_empty() {
+    let (masks, headers) = (&service.settings.masks, dead_letters::original_headers(&dead_letter.headers));
+    if !masks.for_topic(&origin.topic).covers(&masks.for_topic(topic), &headers) {
         let reason = format!("{topic} has masked fields that would be visible in {}", origin.topic);
         return Err(HttpError::new(403, reason));
     }

@@ -1,5 +1,6 @@
 //! SQL in the console. The binary that starts the console provides the SQL engine.
 
+mod audit;
 mod catalog;
 
 use crate::masking::MaskingRules;
@@ -101,6 +102,10 @@ async fn execute(
         // Any web page can link to a GET request.
         is_get.then_some("the statement came from a link or a GET request (press Run, or use POST)")
     };
+    if !is_read_only {
+        // Record the statement before it runs, because it can take effect even if it fails or the client disconnects.
+        audit::record(service, ctx, request.client_ip, &statement, restriction.is_none());
+    }
     if let Some(restriction) = restriction.filter(|_| !is_read_only) {
         return Err(HttpError::new(403, format!("only queries, SHOW, DESCRIBE and EXPLAIN can run: {restriction}")));
     }
@@ -135,18 +140,23 @@ async fn execute(
 /// Replaces the comments before a statement's first word with spaces, so that the SQL engine sees the same first word
 /// as [`is_read_only`], however it reads comments.
 fn blank_leading_comments(statement: &str) -> String {
-    let mut rest = statement.trim_start();
+    let rest = skip_comments(statement);
+    let skipped = &statement[..statement.len() - rest.len()];
+    skipped.chars().map(|c| if c == '\n' { c } else { ' ' }).chain(rest.chars()).collect()
+}
+
+/// Returns `text` without its leading whitespace and comments.
+fn skip_comments(text: &str) -> &str {
+    let mut rest = text.trim_start();
     loop {
         let comment = match rest.get(..2) {
             Some("--") => rest[2..].split_once('\n'),
             Some("/*") => rest[2..].split_once("*/"),
             _ => None,
         };
-        let Some((_, after)) = comment else { break };
+        let Some((_, after)) = comment else { return rest };
         rest = after.trim_start();
     }
-    let skipped = &statement[..statement.len() - rest.len()];
-    skipped.chars().map(|c| if c == '\n' { c } else { ' ' }).chain(rest.chars()).collect()
 }
 
 /// Returns whether a statement without leading comments changes nothing. The engine runs only one statement at a time.

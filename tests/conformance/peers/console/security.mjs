@@ -264,6 +264,28 @@ async function auditLog() {
   await row("User:alice", "Denied", "ALTER CLUSTER").waitFor();
 }
 
+async function partialAccess() {
+  const read = (path) => api("alice:ali", "GET", `${base}/api/${path}`);
+  await cli("acl allow analytics describe --group reports");
+  await cli("acl allow alice describe --whole-cluster");
+  await eventually("DESCRIBE on the cluster", async () => Array.isArray((await (await read("access")).json()).acls));
+  if (kind !== "kafka") {
+    ensure((await read("access/audit")).status === 403, "the audit log should require DESCRIBE_CONFIGS");
+    await cli("acl allow alice describe-configs --whole-cluster");
+    await eventually("the audit log", async () => (await read("access/audit")).ok);
+  }
+  const groups = await read("groups");
+  ensure(groups.ok, `a group that the user may not describe failed the list: ${await groups.text()}`);
+
+  const lists = async (path) => (await (await read(path)).text()).includes('"revoked"');
+  await cli("topic create revoked");
+  await eventually("the new topic", () => lists("topic-list"));
+  const deny = { principal: "User:alice", host: "*", permission: "DENY", operation: "ALL", type: "TOPIC", name: "revoked", pattern: "LITERAL" };
+  await api("admin:adm", "POST", `${base}/api/access/acls`, { add: [deny] });
+  await eventually("the new ACL", async () => !(await lists("topics")));
+  ensure(!(await lists("topic-list?cached=true")), "an ACL change should discard the snapshots of other users");
+}
+
 async function ownUser() {
   await logIn(`${base}/access`, "admin", "adm");
   await click("Create user");
@@ -273,4 +295,4 @@ async function ownUser() {
   await waitForText("This is your own user");
 }
 
-await run(users, acls, quotas, deleteUsers, transactions, restrictedAccess, auditLog, ownUser);
+await run(users, acls, quotas, deleteUsers, transactions, restrictedAccess, auditLog, partialAccess, ownUser);

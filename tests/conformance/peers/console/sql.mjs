@@ -107,6 +107,37 @@ CREATE MATERIALIZED VIEW revenue AS SELECT city, SUM(fare) AS total FROM trips G
   ensure(/^\{"n":9007199254740993,"missing":null,"word":"NULL",/i.test(json), `JSON: ${json}`);
 }
 
+/** A console that masks fields runs EXPLAIN first, which must not shift the position of an error. */
+async function errorsWithMasking() {
+  const errorOf = async (address, statement) => {
+    const lines = await (await fetch(`http://${address}/api${link(statement)}`)).text();
+    return JSON.parse(lines.trim().split("\n").at(-1)).error_message;
+  };
+  const malformed = ["SELECT city FROM trips ORDER city", "SELECT (1 +) FROM trips", "(SELECT 1 +) UNION (SELECT 2)"];
+  for (const statement of [...malformed, "SELECT missing FROM trips EMIT CHANGES"]) {
+    const [plain, masked] = [await errorOf(settings.console, statement), await errorOf(settings.masked, statement)];
+    ensure(/line 1/.test(plain) && masked === plain, `with masking: ${masked}\nwithout: ${plain}`);
+  }
+}
+
+async function copiesWithMasking() {
+  const post = async (path, data) => {
+    const headers = { "X-Thalweg-Console": "1" };
+    return (await page.request.post(`http://${settings.masked}/api/topics/${path}`, { headers, data })).json();
+  };
+  const position = { partition: 0, offset: 0 };
+  for (const topic of ["payments", "payments-dead", "payments-retry"]) thalweg(["topic", "create", topic, "--partitions", "1"]);
+  // Only payments-dead has a rule that payments lacks.
+  for (const [topic, sent] of [["payments-dead", 0], ["payments-retry", 1]]) {
+    const headers = [{ name: "__connect.errors.topic", value: { text: "payments" } }];
+    await post(`${topic}/records`, { value: { text: '{"card":1,"pin":2}' }, headers });
+    const result = await post(`${topic}/redrive`, { records: [position], execute: true });
+    ensure(result.sent === sent && (sent || /masked fields/.test(result.records[0].error_message)), `${topic}: ${JSON.stringify(result)}`);
+  }
+  const copy = JSON.stringify(await post("payments/records", { like: { topic: "payments-dead", ...position } }));
+  ensure(copy.includes("cannot be copied"), `a masked record was copied: ${copy}`);
+}
+
 async function completion() {
   await open(settings.console);
   await entry("TRIPS").waitFor();
@@ -313,5 +344,8 @@ async function acls() {
   await check("sql-failed-query");
 }
 
-const FEATURES = [withoutServer, unreachableServer, statements, completion, catalogAndExamples, liveResults, history, runningQueries, restrictedChanges];
+const FEATURES = [
+  withoutServer, unreachableServer, statements, errorsWithMasking, completion, catalogAndExamples, liveResults, history, runningQueries,
+  restrictedChanges, copiesWithMasking,
+];
 await run(...(process.argv[2] === "acls" ? [acls] : FEATURES));

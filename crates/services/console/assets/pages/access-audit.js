@@ -58,7 +58,7 @@ export function auditTab(page) {
       isEnabled = true;
       page.attempt(load);
     }
-    if (state.status) return denied("the audit log", "DESCRIBE");
+    if (state.status) return denied("the audit log", "DESCRIBE and DESCRIBE_CONFIGS");
     if (!state.log) return loading(page);
     const { lines, limit } = state.log;
     const empty = card({}, emptyState({ icon: "ScrollText", title: "No matching entries" }));

@@ -19,6 +19,8 @@ export async function withEstimate(name, parameters, render) {
   const show = (estimate) => [
     render(estimate),
     estimate.offline_partitions > 0 && callout("warn", `The estimate excludes ${plural(estimate.offline_partitions, "offline partition")}.`),
+    estimate.unchecked_groups > 0
+      && callout("warn", `The list of groups may be incomplete: ${plural(estimate.unchecked_groups, "group was", "groups were")} not checked.`),
   ];
   return get(path("api", "topics", name, "effect"), parameters).then(show, failed);
 }
@@ -38,7 +40,7 @@ export function groupTable(groups, key) {
 
 export const isActive = (group) => !["Empty", "Dead"].includes(group.state);
 
-function deletionEffect({ records, total_records: total, bytes, groups }, hasSizeLimit) {
+function deletionEffect({ records, total_records: total, bytes, groups, unchecked_groups: unchecked }, hasSizeLimit) {
   if (hasSizeLimit && bytes === null) {
     return callout("warn", "Records may be deleted permanently. Estimating a size limit requires the Describe permission on the cluster.");
   }
@@ -49,7 +51,7 @@ function deletionEffect({ records, total_records: total, bytes, groups }, hasSiz
       h("strong", null, `About ${count(records)} of ${plural(total, "record")}${bytes === null ? "" : ` (${size(bytes)})`} will be deleted permanently.`),
       " Brokers delete whole segments, so some of them may remain for longer."),
     behind.length ? `${plural(behind.length, "consumer group has", "consumer groups have")} not read some of these records:`
-      : "No consumer group that you can see is missing any of these records.",
+      : `No consumer group that ${unchecked ? "was checked" : "you can see"} is missing any of these records.`,
     groupTable(behind, "unread"),
   ];
 }

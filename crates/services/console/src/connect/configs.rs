@@ -16,6 +16,8 @@ const CONFIGS_MAX: usize = 2_000;
 pub(super) struct ConnectorConfig {
     pub(super) values: Config,
     rules: SecretRules,
+    /// The names of the configs whose secrets a request has left hidden, and which therefore have their stored values.
+    kept_secrets: BTreeSet<String>,
 }
 
 impl ConnectorConfig {
@@ -33,7 +35,7 @@ impl ConnectorConfig {
         stored: &ConnectorConfig,
     ) -> Result<ConnectorConfig, HttpError> {
         let mut edited = ConnectorConfig::with_rules(workers, parse_config(name, &body["config"])?).await?;
-        restore_secrets((&stored.values, &stored.rules), (&mut edited.values, &edited.rules))?;
+        edited.kept_secrets = restore_secrets((&stored.values, &stored.rules), (&mut edited.values, &edited.rules))?;
         Ok(edited)
     }
 
@@ -50,7 +52,7 @@ impl ConnectorConfig {
             let names = passwords.filter_map(|definition| definition["name"].as_str());
             rules.passwords.extend(names.map(|name| format!("{prefix}{name}")));
         }
-        Ok(ConnectorConfig { values, rules })
+        Ok(ConnectorConfig { values, rules, kept_secrets: BTreeSet::new() })
     }
 
     pub(super) fn redacted_value(&self, name: &str) -> Option<String> {
@@ -90,11 +92,19 @@ impl ConnectorConfig {
             let messages = config["errors"].as_array().into_iter().flatten().filter_map(Value::as_str);
             errors.extend(messages.map(|text| json!({"name": config["name"], "message": self.redact_text(text)})));
         }
+        Ok(json!({"errors": errors, "changes": self.changes(stored)}))
+    }
+
+    /// Lists the differences from `stored` as the user sees it. A secret that was typed in always counts as a change,
+    /// because comparing it with the stored secret would confirm a guess.
+    fn changes(&self, stored: &ConnectorConfig) -> Value {
         let names: BTreeSet<&String> = stored.values.keys().chain(self.values.keys()).collect();
-        let changed = names.into_iter().filter(|name| stored.values.get(*name) != self.values.get(*name));
+        let changed = names.into_iter().filter(|name| {
+            !self.kept_secrets.contains(*name) && stored.redacted_value(name).as_ref() != self.values.get(*name)
+        });
         let change =
             |name: &String| json!({"name": name, "from": stored.redacted_value(name), "to": self.redacted_value(name)});
-        Ok(json!({"errors": errors, "changes": changed.map(change).collect::<Value>()}))
+        changed.map(change).collect()
     }
 }
 
@@ -137,4 +147,29 @@ fn parse_config(connector: &str, config: &Value) -> Result<Config, HttpError> {
         return Err(HttpError::bad_request("the config needs a connector.class"));
     }
     Ok(values)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Config, ConnectorConfig, restore_secrets};
+    use serde_json::json;
+
+    #[test]
+    fn list_of_changes_does_not_confirm_a_guessed_secret() {
+        let config = |password: &str, url_password: &str| {
+            let values = [("password", password.to_owned()), ("url", format!("db://app:{url_password}@db"))];
+            let values = Config::from(values.map(|(name, value)| (name.to_owned(), value)));
+            ConnectorConfig { values, ..ConnectorConfig::default() }
+        };
+        let stored = config("right", "right");
+        let changes = |guess: &str| {
+            let mut edited = config(guess, guess);
+            edited.kept_secrets =
+                restore_secrets((&stored.values, &stored.rules), (&mut edited.values, &edited.rules)).unwrap();
+            edited.changes(&stored)
+        };
+        assert_eq!(changes("right"), changes("wrong"));
+        assert_eq!(changes("right").as_array().unwrap().len(), 2);
+        assert_eq!(changes("********"), json!([]));
+    }
 }

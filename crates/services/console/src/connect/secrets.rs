@@ -91,14 +91,15 @@ fn redact_embedded(text: &str) -> String {
 }
 
 /// Puts the stored value back into each config that the user has submitted as it was shown. `stored_rules` applies to
-/// `stored`, and `edited_rules` to `edited`.
+/// `stored`, and `edited_rules` to `edited`. Returns the names of those configs.
 ///
 /// # Errors
 /// Fails if a value with a hidden part was changed or moved, or would no longer be hidden after the edit.
 pub(super) fn restore_secrets(
     (stored, stored_rules): (&Config, &SecretRules),
     (edited, edited_rules): (&mut Config, &SecretRules),
-) -> Result<(), HttpError> {
+) -> Result<BTreeSet<String>, HttpError> {
+    let mut restored = BTreeSet::new();
     for (name, value) in edited.iter_mut().filter(|(_, value)| value.contains(HIDDEN)) {
         let is_unchanged = |original: &&String| {
             [stored_rules, edited_rules].iter().all(|rules| rules.redact_value(name, original) == *value)
@@ -109,8 +110,9 @@ pub(super) fn restore_secrets(
             return Err(HttpError::new(422, message));
         };
         value.clone_from(original);
+        restored.insert(name.clone());
     }
-    Ok(())
+    Ok(restored)
 }
 
 #[cfg(test)]
@@ -157,7 +159,7 @@ mod tests {
         let (stored, rules) = (config(&[("pin", "1234"), ("url", "db://app:abc@db")]), with_password("pin"));
         let restore = |pairs: &[(&str, &str)], edited_rules: &SecretRules| {
             let mut edited = config(pairs);
-            restore_secrets((&stored, &rules), (&mut edited, edited_rules)).ok().map(|()| edited)
+            restore_secrets((&stored, &rules), (&mut edited, edited_rules)).ok().map(|_| edited)
         };
         assert_eq!(restore(&[("pin", HIDDEN), ("url", "db://app:********@db")], &rules), Some(stored.clone()));
         assert_eq!(restore(&[("pin", "99")], &rules), Some(config(&[("pin", "99")])));

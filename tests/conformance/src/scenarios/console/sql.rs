@@ -11,6 +11,7 @@ use std::process::Command;
 
 const ADMIN_CONFIG: &str = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config=\
     org.apache.kafka.common.security.plain.PlainLoginModule required username=\"admin\" password=\"a:dmin\";\n";
+const MASKS: [&str; 4] = ["--console-hide", "pay*:value.card", "--console-hide", "payments-dead:value.pin"];
 const NO_REBALANCE_DELAY: &str = "group.initial.rebalance.delay.ms=0";
 
 /// Starts a `thalweg` command, and returns it with the address that it prints when it is ready.
@@ -25,7 +26,8 @@ fn start(context: &ScenarioContext<'_>, name: &str, args: &[&str]) -> Result<(Ch
 pub(in super::super) fn sql_page_works(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let launch = context.launch_config()?.with_config("group.initial.rebalance.delay.ms", "0");
     let (node, bootstrap) = (launch.start(context)?, launch.address());
-    let [sql, without_server, console, read_only] = [(); 4].map(|()| format!("127.0.0.1:{}", context.reserve_port()));
+    let [sql, without_server, console, read_only, masked] =
+        [(); 5].map(|()| format!("127.0.0.1:{}", context.reserve_port()));
     let sql_url = format!("http://{sql}");
     let start_console = |name: &str, address: &str, options: &[&str]| {
         start(context, name, &[&["console", "--listen", address, "-b", &bootstrap], options].concat())
@@ -34,10 +36,11 @@ pub(in super::super) fn sql_page_works(context: &ScenarioContext<'_>) -> Result<
         start_console("without-server", &without_server, &[])?,
         start_console("console", &console, &["--sql-server", &sql_url])?,
         start_console("read-only", &read_only, &["--sql-server", &sql_url, "--console-read-only"])?,
+        start_console("masked", &masked, &[&["--sql-server", &sql_url], &MASKS[..]].concat())?,
     ];
     let settings = json!({
         "binary": thalweg_binary(context)?, "cli": ["-b", bootstrap], "sql": sql_url,
-        "withoutServer": without_server, "console": console, "readOnly": read_only,
+        "withoutServer": without_server, "console": console, "readOnly": read_only, "masked": masked,
     });
     let browser = Browser::start(context, "sql.mjs", &["features", &settings.to_string()])?;
     browser.await_line("needs a SQL server")?;
@@ -64,6 +67,11 @@ pub(in super::super) fn sql_page_applies_acls(context: &ScenarioContext<'_>) -> 
     Browser::start(context, "sql.mjs", &["acls", &settings.to_string()])?.finish()?;
     node.terminate(CLIENT_DEADLINE)?;
     let audit = std::fs::read_to_string(context.path("audit.log")).context("reading the audit log")?;
+    for words in [["User:alice", "sql/CREATE STREAM mine\""], ["User:admin", "sql/RESUME `CSAS_MINE"]] {
+        let is_logged = audit.lines().any(|line| words.iter().all(|word| line.contains(word)));
+        ensure(is_logged, || format!("the audit log has no entry with {words:?}: {audit}"))?;
+    }
+    ensure(!audit.contains("sql/OTHER"), || format!("a read-only statement was recorded: {audit}"))?;
     // The script pauses a query of another user as each of these users.
     [["User:alice", "\"allowed\":false"], ["User:admin", "\"allowed\":true"]].iter().try_for_each(|words| {
         let matches = |line: &str| words.iter().chain(&["\"api\":\"Sql\"", "ALTER"]).all(|word| line.contains(word));

@@ -16,6 +16,8 @@ use supervisor::ClusterAccess;
 pub(crate) const SQL_SERVER_SETTING: &str = "sql.server.url";
 /// The maximum size of one result row.
 pub(super) const ROW_BYTES_MAX: usize = 1 << 20;
+/// The start of the message for a query that cannot be parsed.
+const SYNTAX_ERROR: &str = "syntax error";
 
 /// Selects the SQL server for a statement.
 pub(super) struct SqlServerLocator {
@@ -116,9 +118,35 @@ async fn check_plan(server: &SqlServer, request: &SqlRequest, body: &Value) -> i
     }
     let mut explain = body.clone();
     // Directly after EXPLAIN, a parenthesis would start a list of options, and ANALYZE would run the query.
-    let verb = if statement.starts_with('(') { "EXPLAIN VERBOSE" } else { "EXPLAIN" };
-    explain["sql"] = json!(format!("{verb} {}", request.statement));
-    check_topics(&strings(&start(server, &explain).await?.header["topics"]), &request.masks)
+    let prefix = if statement.starts_with('(') { "EXPLAIN VERBOSE " } else { "EXPLAIN " };
+    explain["sql"] = json!(format!("{prefix}{}", request.statement));
+    let message = match server.execute(&explain, ROW_BYTES_MAX).await {
+        Ok(plan) => return check_topics(&strings(&plan.header["topics"]), &request.masks),
+        Err(error) => without_prefix(&error.message, prefix).unwrap_or(error.message),
+    };
+    // If a query is malformed, the parser takes its first word for the name of a table to explain, and reports the wrong
+    // error. Only the query itself gives the right one. Any other outcome is discarded, because it could reveal a value.
+    if message.starts_with(SYNTAX_ERROR)
+        && let Err(error) = server.execute(body, ROW_BYTES_MAX).await
+        && error.message.starts_with(SYNTAX_ERROR)
+    {
+        return Err(io::Error::other(error.message));
+    }
+    Err(io::Error::other(message))
+}
+
+/// Rewrites an error of the form `line 1:COLUMN: ..` for a statement that was sent with `prefix`, so that it refers to
+/// the statement as the user wrote it. Returns `None` for any other error.
+fn without_prefix(message: &str, prefix: &str) -> Option<String> {
+    let (column, rest) = message.strip_prefix("line 1:")?.split_once(':')?;
+    let column = column.parse::<usize>().ok()?.saturating_sub(prefix.len()).max(1);
+    // The message may end with the statement's line and a caret below it.
+    let caret = format!("{}^", " ".repeat(prefix.len()));
+    let rest = match rest.strip_suffix(&caret) {
+        Some(quoted) => format!("{}^", quoted.replacen(&format!("\n  {prefix}"), "\n  ", 1)),
+        None => rest.to_owned(),
+    };
+    Some(format!("line 1:{column}:{rest}"))
 }
 
 async fn start(server: &SqlServer, body: &Value) -> io::Result<StatementResponse> {
