@@ -73,8 +73,8 @@ pub(crate) const OBJECT_STORE_SCENARIOS: &[(&str, Scenario)] = &[
     ("tiered_storage_works_with_seaweedfs", |context| tiered_storage::works_with(context, S3Server::SeaweedFs)),
 ];
 
-/// The scenarios of `cargo xtask engines`. They are not among [`ALL_SCENARIOS`], because the engines are large downloads
-/// and slow to start.
+/// The scenarios of `cargo xtask engines`. They are not among [`ALL_SCENARIOS`], because the engines are large
+/// downloads and slow to start.
 pub(crate) const ENGINE_SCENARIOS: &[(&str, Scenario)] = &[
     ("the_guide_works_with_clickhouse", |context| guide::engines::CLICKHOUSE.run(context)),
     ("the_guide_works_with_connect_debezium", |context| guide::engines::DEBEZIUM.run(context)),

@@ -165,8 +165,8 @@ impl ConnectionArgs {
         }
     }
 
-    /// Loads the client config for the schema registry at `url`. As with bootstrap addresses, only `--profile` applies a
-    /// profile to a registry other than its own, so that its credentials are not sent there by accident.
+    /// Loads the client config for the schema registry at `url`. As with bootstrap addresses, only `--profile` applies
+    /// a profile to a registry other than its own, so that its credentials are not sent there by accident.
     pub fn load_registry_config(&self, url: Option<&str>) -> Result<Properties, Failure> {
         let settings = self.load_client_config()?;
         let is_explicit = self.profile.is_some()

@@ -119,8 +119,8 @@ pub fn sanitize_for_terminal(text: &str) -> Cow<'_, str> {
     text.chars().map(|c| if acts(c) { c.escape_default().to_string() } else { c.to_string() }).collect()
 }
 
-/// Prints a table. On a terminal, it is colored and fitted to the width; otherwise each row is one plain line. Cells are
-/// never truncated. They are sanitized, so they may contain untrusted text.
+/// Prints a table. On a terminal, it is colored and fitted to the width; otherwise each row is one plain line. Cells
+/// are never truncated. They are sanitized, so they may contain untrusted text.
 pub fn print_table(headings: &[&str], rows: &[Vec<String>]) -> Result<(), Failure> {
     let sanitize = |row: &Vec<String>| row.iter().map(|cell| sanitize_for_terminal(cell).into_owned()).collect();
     let rows: Vec<Vec<String>> = rows.iter().map(sanitize).collect();

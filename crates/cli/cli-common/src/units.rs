@@ -83,7 +83,7 @@ pub fn format_duration(millis: u64) -> String {
     if text.is_empty() { "0ms".to_owned() } else { text }
 }
 
-/// What the number in a config or quota measures.
+/// The dimension of a config's or quota's value.
 #[derive(Clone, Copy)]
 enum Dimension {
     /// A duration, in multiples of this many milliseconds.

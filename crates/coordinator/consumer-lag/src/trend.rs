@@ -69,7 +69,7 @@ pub(crate) struct CommitProgress {
     lagging_since: Option<Timestamp>,
 }
 
-/// What a group's consumers are doing.
+/// The activity of a group's consumers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ConsumerActivity {
     has_members: bool,

@@ -6,7 +6,7 @@ use std::fmt;
 /// A failed Kerberos operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KerberosError {
-    /// What failed and why. It contains no secret.
+    /// A description of the failure, without secrets.
     pub message: String,
     /// Whether a new attempt may succeed with the same credentials, for example because the KDC was unreachable.
     pub is_retriable: bool,

@@ -1,8 +1,8 @@
 //! Kafka Connect: shows and manages connectors through the workers' REST API.
 //!
-//! Connect has no ACLs, and the workers see only the console's credentials. The console therefore authorizes each request
-//! itself, with the user's permissions on the Kafka cluster: `DESCRIBE_CONFIGS` to view connectors, and `ALTER_CONFIGS` to
-//! change them. It also records each change, because no broker sees it.
+//! Connect has no ACLs, and the workers see only the console's credentials. The console therefore authorizes each
+//! request itself, with the user's permissions on the Kafka cluster: `DESCRIBE_CONFIGS` to view connectors, and
+//! `ALTER_CONFIGS` to change them. It also records each change, because no broker sees it.
 
 mod configs;
 mod secrets;

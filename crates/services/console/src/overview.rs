@@ -21,7 +21,7 @@ const MAX_PERIOD_MS: i64 = 86_400_000;
 /// How long to wait for one broker, so that an unresponsive broker does not hold up the page.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// What a broker has reported.
+/// One broker's responses to the overview's requests.
 struct BrokerReport {
     node: BrokerNode,
     /// `None` if the broker is fenced or did not respond.

@@ -135,7 +135,7 @@ pub(super) fn emptied_voter_rejoins(context: &ScenarioContext<'_>) -> Result<(),
     let launch = |id: usize| ChildProcess::start(&mut server(id, &cluster), &context.path(&format!("node-{id}.log")));
     let majority = [launch(0)?, launch(1)?];
     let majority = majority.into_iter().map(await_ready).collect::<Result<Vec<_>, _>>()?;
-    // A node that starts late cannot be told from one that lost its disk. Both need a new directory ID.
+    // A node that starts late looks like one that lost its disk. Both need a new directory ID.
     let third = await_ready(launch(2)?)?;
     let ensure_new_directory_id = |id: usize| {
         let meta = std::fs::read_to_string(context.path(&format!("data-{id}/meta.properties"))).context("meta")?;

@@ -86,7 +86,8 @@ pub(super) fn help_examples_run(context: &ScenarioContext<'_>) -> Result<(), Tes
     run_examples(context, false)
 }
 
-/// Runs the examples with `-o json`, and checks that each line on standard output is a JSON object, even after an error.
+/// Runs the examples with `-o json`, and checks that each line on standard output is a JSON object, even after an
+/// error.
 pub(super) fn help_examples_print_json(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     run_examples(context, true)
 }

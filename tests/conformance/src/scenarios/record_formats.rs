@@ -231,8 +231,8 @@ fn check_unreachable_registry(shell: &Shell<'_>) -> Result<(), TestError> {
     shell.expect(filter, &[r#"{"km":2}"#]).map(drop)
 }
 
-/// Creates a topic whose partition 0 has the values 0 and 1 in a committed transaction, an aborted value at offset 3, and
-/// the values 5 and 6. Each value is its offset, and its timestamp in seconds. Partition 1 is empty.
+/// Creates a topic whose partition 0 has the values 0 and 1 in a committed transaction, an aborted value at offset 3,
+/// and the values 5 and 6. Each value is its offset, and its timestamp in seconds. Partition 1 is empty.
 const TRANSACTIONS_SCRIPT: &str = r#"thalweg topic create log -p 2 -c retention.ms=-1 -c segment.ms=9000000000000
     records() { for n in "$@"; do echo '{"value":'$n',"timestamp":'$((n * 1000))'}'; done; }
     send() { thalweg produce log -i json -p 0 "$@"; }

@@ -47,8 +47,8 @@ fn offset_options(offset: &str) -> Vec<String> {
     }
 }
 
-/// Returns whether the arguments of `produce` have kcat's form `-t TOPIC FILE`, without an input format. kcat sends such
-/// a file as one record, and `produce` would send each line, so the command line must be rejected.
+/// Returns whether the arguments of `produce` have kcat's form `-t TOPIC FILE`, without an input format. kcat sends
+/// such a file as one record, and `produce` would send each line, so the command line must be rejected.
 pub(super) fn is_ambiguous_file(command: &Command, words: &[OsString]) -> bool {
     let words: Vec<_> = words.iter().map(|word| word.to_string_lossy()).collect();
     let is_flag = |word: &str| {

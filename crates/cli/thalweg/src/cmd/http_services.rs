@@ -56,8 +56,8 @@ pub(crate) struct ConsoleArgs {
     /// [default: the server that the brokers report]
     #[arg(long, value_name = "URL")]
     sql_server: Option<String>,
-    /// Serve this cluster at /clusters/NAME; may be repeated. SOURCE is a profile (by default NAME), the path of a client
-    /// config file, or HOST:PORT. The profile or file can set thalweg.console.* configs for its cluster
+    /// Serve this cluster at /clusters/NAME; may be repeated. SOURCE is a profile (by default NAME), the path of a
+    /// client config file, or HOST:PORT. The profile or file can set thalweg.console.* configs for its cluster
     #[arg(
         long = "cluster",
         value_name = "NAME[=SOURCE]",

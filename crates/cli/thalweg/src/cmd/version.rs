@@ -27,7 +27,8 @@ pub(crate) struct VersionArgs {
     pub(crate) connection: ConnectionArgs,
 }
 
-/// Prints the client's version even if the cluster is unreachable. That is an error only if the user selected a cluster.
+/// Prints the client's version even if the cluster is unreachable. That is an error only if the user selected a
+/// cluster.
 pub(crate) async fn run(args: VersionArgs) -> Result<(), Failure> {
     let libc = if cfg!(target_env = "musl") { "musl" } else { "gnu" };
     let target = format!("{}-{}-{libc}", std::env::consts::ARCH, std::env::consts::OS);

@@ -7,7 +7,7 @@ use authorizer::{Operation, ResourceType};
 pub struct AclRole {
     /// The name, such as `consume`.
     pub name: &'static str,
-    /// What the role allows, as a lowercase phrase.
+    /// The operations that the role allows, as a lowercase phrase.
     pub description: &'static str,
     /// The operations for each resource type.
     pub permissions: &'static [(ResourceType, &'static [Operation])],

@@ -8,7 +8,7 @@ use protocol::custom_tagged_fields::{BROKER_HISTORY_TAG, NODE_VERSION_TAG};
 use protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use protocol::wire::UnknownTags;
 
-/// What a broker reports about itself. An Apache Kafka broker reports nothing.
+/// The status that a Thalweg broker reports. It is empty for an Apache Kafka broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BrokerStatus {
     /// The Thalweg version, such as `0.1.0`.

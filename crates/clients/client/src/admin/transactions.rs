@@ -132,8 +132,8 @@ impl Admin {
         self.client.with_retries(&context, attempt).await
     }
 
-    /// Aborts the open transaction of a transactional ID, if any, and fences its producer. Does so by initializing a new
-    /// producer with that ID.
+    /// Aborts the open transaction of a transactional ID, if any, and fences its producer. Does so by initializing a
+    /// new producer with that ID.
     ///
     /// # Errors
     /// Returns TRANSACTIONAL_ID_NOT_FOUND if the ID is unknown. Fails if this client may not write to the ID.

@@ -37,7 +37,7 @@ static EMBEDDED_SECRET: LazyLock<Regex> = LazyLock::new(|| {
 static PLACEHOLDER: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"^\$\{[\w.-]+:[^}]*\}$").expect("the pattern is valid"));
 
-/// What the plugins of a connector declare about its configs.
+/// The config definitions that a connector's plugins declare.
 #[derive(Default)]
 pub(super) struct SecretRules {
     /// The names of configs with the type `PASSWORD`.

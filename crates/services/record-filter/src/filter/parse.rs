@@ -16,7 +16,7 @@ const SYNTAX_HINT: &str = "example: value.price > 10 and key contains 'abc'";
 pub struct SyntaxError {
     /// The zero-based character position.
     pub position: usize,
-    /// What is wrong at that position.
+    /// A description of the syntax error.
     pub message: String,
 }
 

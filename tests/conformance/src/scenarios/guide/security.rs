@@ -14,7 +14,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
-/// What each node logs while it waits for the next one. The next node starts only then, as if a person started them.
+/// The line that each node logs while it waits for the next node, which the test starts only after that line.
 const WAITING_LINES: [&str; 3] = ["waiting for the controller", "waiting for more brokers", "ready "];
 /// Commands that must fail after the page has run, each with a part of its error message.
 const REJECTED_COMMANDS: [(&str, &str); 9] = [

@@ -40,7 +40,7 @@ pub(super) struct ConsumeLoop<'a> {
     source: RecordSource,
     isolation: Isolation,
     stop: StopPosition,
-    /// With `--follow`, the time of `--until` as long as it lies in the future, in milliseconds since the Unix epoch.
+    /// With `--follow`, the time of `--until` while it is in the future, in milliseconds since the Unix epoch.
     future_stop_ms: Option<i64>,
     /// The offsets that remain to be read in each unfinished partition. The end is `i64::MAX` if it is not known.
     ranges: BTreeMap<TopicPartition, Range<i64>>,

@@ -37,7 +37,8 @@ pub(crate) struct ConsoleOptions {
     /// The console's public URL if a proxy is in front of it, such as https://kafka.example
     #[arg(long, value_name = "URL")]
     console_url: Option<String>,
-    /// The REST URLs of the Kafka Connect workers to manage in the console, comma-separated, such as http://connect:8083
+    /// The REST URLs of the Kafka Connect workers to manage in the console, comma-separated, such as
+    /// http://connect:8083
     #[arg(long, value_name = "URL")]
     console_connect: Option<String>,
     /// A file with USER:PASSWORD for basic authentication to Kafka Connect

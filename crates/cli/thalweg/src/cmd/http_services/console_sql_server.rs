@@ -124,8 +124,9 @@ async fn check_plan(server: &SqlServer, request: &SqlRequest, body: &Value) -> i
         Ok(plan) => return check_topics(&strings(&plan.header["topics"]), &request.masks),
         Err(error) => without_prefix(&error.message, prefix).unwrap_or(error.message),
     };
-    // If a query is malformed, the parser takes its first word for the name of a table to explain, and reports the wrong
-    // error. Only the query itself gives the right one. Any other outcome is discarded, because it could reveal a value.
+    // If a query is malformed, the parser takes its first word for the name of a table to explain, and reports the
+    // wrong error. Only the query itself gives the right one. Any other outcome is discarded, because it could reveal a
+    // value.
     if message.starts_with(SYNTAX_ERROR)
         && let Err(error) = server.execute(body, ROW_BYTES_MAX).await
         && error.message.starts_with(SYNTAX_ERROR)

@@ -54,8 +54,8 @@ impl Backend {
         Err(Failure::msg(format!("the registry has more than {VERSIONS_MAX} schema versions")))
     }
 
-    /// Loads at least the `subjects`, their configs and the subjects that they reference. Unlike [`Backend::load`], this
-    /// needs no permission on the cluster.
+    /// Loads at least the `subjects`, their configs and the subjects that they reference. Unlike [`Backend::load`],
+    /// this needs no permission on the cluster.
     pub(super) async fn load_subjects(&self, mut subjects: Vec<String>) -> Result<RegistryState, Failure> {
         let Backend::Http(registry) = self else { return self.load().await };
         let (mut state, mut loaded) = (RegistryState::default(), BTreeSet::new());
