@@ -33,7 +33,7 @@ pub(super) fn bounded_queries_read_committed_records(context: &ScenarioContext<'
 
     // The keys spread the records over all partitions.
     let keyed: String = (0..1000).map(|key| format!("{key}={{\"n\":0}}\n")).collect();
-    produce("-k =", &keyed)?;
+    produce("-K =", &keyed)?;
     expect("true", "[1000,0]")?;
     run(&mut command("topic trim s --before latest"), CLIENT_DEADLINE)?;
     for codec in ["gzip", "snappy", "lz4", "zstd"] {
