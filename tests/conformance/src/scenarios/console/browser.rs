@@ -28,8 +28,9 @@ impl Browser {
         ensure(self.0.await_line(SCRIPT_TIMEOUT, outcome)?, || self.0.output_text())
     }
 
-    /// Waits until the script has passed.
+    /// Waits until the script has passed and exited. Its exit handlers stop the processes that it started.
     pub(super) fn finish(self) -> Result<(), TestError> {
-        self.await_line("done")
+        self.await_line("done")?;
+        self.0.await_exit(SCRIPT_TIMEOUT)
     }
 }
