@@ -75,6 +75,15 @@ impl NodeId {
 impl LeaderEpoch {
     /// "Unknown" (-1).
     pub const NONE: LeaderEpoch = LeaderEpoch(-1);
+    /// The smallest jump in a log's leader epochs that marks a change of cluster, such as the promotion of a mirror.
+    /// Producer IDs are unique only within a cluster, so a log forgets its producers at such a jump.
+    pub const CLUSTER_GAP: i32 = 100_000;
+
+    /// Returns whether this epoch is at least [`LeaderEpoch::CLUSTER_GAP`] above `earlier`.
+    #[must_use]
+    pub const fn is_past_cluster_gap(self, earlier: LeaderEpoch) -> bool {
+        self.0.saturating_sub(earlier.0) >= Self::CLUSTER_GAP
+    }
 }
 
 impl BrokerEpoch {

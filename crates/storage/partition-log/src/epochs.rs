@@ -122,6 +122,15 @@ impl LeaderEpochs {
         self.entries.iter().rev().find(|entry| entry.start <= offset).map(|entry| entry.epoch)
     }
 
+    /// Returns the offset of the last change of cluster at or before `offset`. See [`LeaderEpoch::CLUSTER_GAP`]. If
+    /// the epochs before the first entry have been deleted, they count as epoch 0.
+    pub(crate) fn last_cluster_change(&self, offset: Offset) -> Option<Offset> {
+        let entries = &self.entries[..self.entries.partition_point(|entry| entry.start <= offset)];
+        let previous = |at: usize| at.checked_sub(1).map_or(LeaderEpoch(0), |before| entries[before].epoch);
+        let at = (0..entries.len()).rfind(|at| entries[*at].epoch.is_past_cluster_gap(previous(*at)))?;
+        Some(entries[at].start)
+    }
+
     /// Returns the largest known epoch that is at most `epoch`, together with its end offset (KIP-279).
     ///
     /// If `epoch` is older than all entries, returns `epoch` itself and the start offset of the oldest entry. Returns

@@ -386,6 +386,7 @@ impl Log {
     /// Updates the producer state with a batch appended at time `now`. If the batch is an abort marker, returns the
     /// aborted transaction. `bytes` is read only if the batch is a transaction marker.
     fn apply_producer_batch(&mut self, header: &BatchHeader, bytes: &[&[u8]], now: Timestamp) -> Option<TxnEntry> {
+        self.forget_producers_at_cluster_change(header.leader_epoch, header.base_offset);
         if !header.has_producer_id() {
             return None;
         }
@@ -401,6 +402,17 @@ impl Log {
             last_stable_offset,
         };
         (!commits).then_some(aborted)
+    }
+
+    /// Forgets the producers if `epoch` starts at `offset` and belongs to another cluster than the records before it.
+    /// Returns whether the producer state changed.
+    ///
+    /// The batches alone determine this, so all replicas and log recovery agree without a new type of control record,
+    /// which Kafka could not read.
+    fn forget_producers_at_cluster_change(&mut self, epoch: LeaderEpoch, offset: Offset) -> bool {
+        epoch.0 >= LeaderEpoch::CLUSTER_GAP
+            && self.epochs.last_cluster_change(offset) == Some(offset)
+            && self.producers.remove_without_open_transaction()
     }
 
     fn active_segment(&mut self) -> ActiveSegment<'_> {
@@ -527,6 +539,9 @@ impl Log {
     /// After an unclean election this may also lower the tombstone removal offset. A disk error takes the log offline.
     pub fn start_epoch(&mut self, epoch: LeaderEpoch) {
         self.epoch_pending |= self.epochs.assign(epoch, self.log_end);
+        if self.forget_producers_at_cluster_change(epoch, self.log_end) {
+            self.set_unflushed(true);
+        }
         if let Err(error) = self.limit_tombstone_removal_offset() {
             self.mark_offline(error);
         }
@@ -562,15 +577,7 @@ fn read_marker(header: &BatchHeader, bytes: &[&[u8]]) -> Option<(i32, bool)> {
     assert!(joined.len() >= BATCH_OVERHEAD);
     let (mut view, _) = BatchView::parse(&joined).ok()?;
     view.header = *header;
-    let mut scratch = Vec::new();
-    let record = view.records(&mut scratch, 1 << 20).ok()?.next()?.ok()?;
-    let commits = match record::control::ControlType::from_key(record.key?)? {
-        record::control::ControlType::Commit => true,
-        record::control::ControlType::Abort => false,
-        _ => return None,
-    };
-    let marker = record::control::EndTxnMarker::decode(record.value?)?;
-    Some((marker.coordinator_epoch, commits))
+    view.transaction_marker()
 }
 
 /// Creates a corruption error.

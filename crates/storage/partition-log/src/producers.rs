@@ -309,6 +309,13 @@ impl ProducerStates {
         self.producers.retain(|_, entry| is_live(entry));
     }
 
+    /// Removes all producers that have no open transaction. Returns whether there were any.
+    pub(crate) fn remove_without_open_transaction(&mut self) -> bool {
+        let before = self.producers.len();
+        self.producers.retain(|_, entry| entry.txn_first_offset.is_some());
+        self.producers.len() < before
+    }
+
     /// If some of a producer's last five batches are not tracked, returns the producer's epoch, the first offset of its
     /// oldest tracked batch, and the number of missing batches.
     pub(crate) fn partial_dedup_window(&self, id: ProducerId) -> Option<(ProducerEpoch, Offset, usize)> {

@@ -40,7 +40,8 @@ impl Log {
             if !may_follow(header.base_offset, self.log_end) {
                 return Err(AppendError::NotContiguous { expected: self.log_end, base_offset: header.base_offset });
             }
-            if let Some(current) = self.epochs.latest().filter(|current| *current > header.leader_epoch) {
+            let last_epoch = self.epochs.epoch_for_offset(self.log_end.plus(-1));
+            if let Some(current) = last_epoch.filter(|current| *current > header.leader_epoch) {
                 return Err(AppendError::StaleEpoch { current, batch_epoch: header.leader_epoch });
             }
             if self.mark_offline_on_error(|log| log.should_roll(now, &header))? {

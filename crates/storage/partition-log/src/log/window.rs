@@ -57,6 +57,7 @@ impl Log {
         let disk = Arc::clone(&self.disk);
         let mut found: VecDeque<BatchHeader> = VecDeque::new();
         let mut budget = MAX_LOOKBACK_BYTES;
+        let lower = self.epochs.last_cluster_change(upper).unwrap_or(Offset::ZERO);
         let last = self.segments.partition_point(|segment| segment.base < upper);
         for segment in self.segments[..last].iter_mut().rev() {
             let end = segment.end_position_before(disk.as_ref(), &self.partition_dir, upper)?;
@@ -65,7 +66,10 @@ impl Log {
             budget = budget.saturating_sub(end - from);
             let mut in_segment = VecDeque::new();
             let is_one = |header: &BatchHeader| {
-                header.producer_id == id && header.producer_epoch == epoch && !header.is_control()
+                header.producer_id == id
+                    && header.producer_epoch == epoch
+                    && !header.is_control()
+                    && header.base_offset >= lower
             };
             let mut position = from;
             while let Some(batch) = segment.scan_for_batch(disk.as_ref(), &self.partition_dir, position, |header| {

@@ -18,7 +18,8 @@ fn append_producer_batch(log: &mut Log, id: i64, epoch: i16, sequence: i32) -> R
     for _ in 0..2 {
         builder.append(&NewRecord { value: Some(&[1; 40]), ..NewRecord::default() });
     }
-    log.append(Timestamp(0), &ValidBatch::from_internal_batch(&builder.build()).unwrap(), LeaderEpoch(0))
+    let leader_epoch = log.last_epoch().max(LeaderEpoch(0));
+    log.append(Timestamp(0), &ValidBatch::from_internal_batch(&builder.build()).unwrap(), leader_epoch)
 }
 
 /// Restarts the log from a snapshot that has only each producer's last batch, as if Kafka had written it.
@@ -231,5 +232,25 @@ fn producer_state_survives_segment_deletion_after_recovery() {
         let disk = disk.crash();
         let (log, _) = reopen_log(&disk, false, Offset::ZERO).unwrap();
         assert!(dedups_after_segment_deletion(&disk, log), "seed {seed}");
+    }
+}
+
+#[test]
+fn producer_ids_of_another_cluster_are_forgotten() {
+    for is_clean in [true, false] {
+        let disk = FaultyMemDisk::new(1);
+        let mut log = new_log(&disk);
+        for (id, sequence) in [(7, 0), (7, 2), (7, 4), (8, 0)] {
+            append_producer_batch(&mut log, id, 0, sequence).unwrap();
+        }
+        log.start_epoch(LeaderEpoch(LeaderEpoch::CLUSTER_GAP - 1));
+        assert!(append_producer_batch(&mut log, 7, 0, 0).unwrap().is_duplicate);
+        log.start_epoch(LeaderEpoch(LeaderEpoch::CLUSTER_GAP));
+        assert!(!append_producer_batch(&mut log, 7, 0, 0).unwrap().is_duplicate);
+        let mut log =
+            if is_clean { restart_cleanly(&disk, log) } else { reopen_log(&disk, false, Offset::ZERO).unwrap().0 };
+        assert_eq!(append_producer_batch(&mut log, 7, 0, 0).unwrap().first_offset, Offset(8));
+        assert!(append_producer_batch(&mut log, 7, 0, 4).is_err(), "only the other cluster's producer wrote that");
+        assert!(!append_producer_batch(&mut log, 8, 0, 0).unwrap().is_duplicate);
     }
 }
