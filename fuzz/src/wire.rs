@@ -11,6 +11,10 @@ use protocol::wire::Reader;
 pub fn fuzz_frame(data: &[u8]) {
     let mut reader = Reader::new(data);
     let Ok(header) = with_heap_limit(data.len(), 0, || decode_request_header(&mut reader)) else { return };
+    // The codec table has only Kafka's messages. The `requests` target covers Thalweg's own.
+    if ApiKey::from_code(header.key).is_some_and(ApiKey::is_extension) {
+        return;
+    }
     let name = ApiKey::from_code(header.key).map_or("", ApiKey::name);
     let codec = CODECS.iter().find(|codec| codec.name.strip_suffix("Request") == Some(name));
     check_round_trip(codec.expect("every API should have a request codec"), header.version, reader.rest());

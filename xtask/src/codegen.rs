@@ -25,7 +25,7 @@ const SCRATCH_DIR: &str = "target/codegen";
 /// Generates all files under `root`, or with `check` verifies that they are up to date.
 pub(crate) fn run(root: &Path, check: bool) -> Result<(), String> {
     let mut messages = Vec::new();
-    for file in ["rpc.txt", "metadata.txt", "log.txt"] {
+    for file in ["rpc.txt", "thalweg.txt", "metadata.txt", "log.txt"] {
         let path = root.join("wire-protocol").join(file);
         let text = std::fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
         messages.extend(parse::parse(&text).map_err(|reason| format!("wire-protocol/{file}: {reason}"))?);

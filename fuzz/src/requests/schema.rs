@@ -40,9 +40,10 @@ pub(super) struct Message {
 
 /// All messages, by name.
 pub(super) static MESSAGES: LazyLock<BTreeMap<&str, Message>> = LazyLock::new(|| {
-    let lines = include_str!("../../../wire-protocol/rpc.txt")
-        .lines()
-        .filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let lines =
+        concat!(include_str!("../../../wire-protocol/rpc.txt"), include_str!("../../../wire-protocol/thalweg.txt"))
+            .lines()
+            .filter(|line| !line.is_empty() && !line.starts_with('#'));
     let (mut lines, mut messages) = (lines.peekable(), BTreeMap::new());
     while let Some(head) = lines.next() {
         let words: Vec<&str> = head.split(' ').collect();

@@ -8,6 +8,7 @@ use std::fmt::Write;
 pub(super) fn emit_message(message: &Message, all: &[Message]) -> String {
     let mut out = String::new();
     let source = match message.kind {
+        _ if message.is_extension() => "thalweg",
         MessageKind::Request | MessageKind::Response => "rpc",
         MessageKind::Metadata => "metadata",
         _ => "log",

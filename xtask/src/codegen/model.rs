@@ -101,6 +101,11 @@ pub(super) struct Message {
 }
 
 impl Message {
+    /// Returns whether this is one of Thalweg's own messages, which Kafka does not have.
+    pub(super) fn is_extension(&self) -> bool {
+        self.key.is_some_and(|key| key >= FIRST_EXTENSION_KEY)
+    }
+
     pub(super) fn find_struct(&self, name: &str) -> &Struct {
         self.structs.iter().find(|s| s.name == name).unwrap_or_else(|| panic!("{}: no structure {name}", self.name))
     }
@@ -122,3 +127,6 @@ impl Message {
         self.type_borrows_input(&Type::Struct(name.to_owned()))
     }
 }
+
+/// The lowest API key in `wire-protocol/thalweg.txt`.
+pub(super) const FIRST_EXTENSION_KEY: i16 = 20_000;

@@ -42,11 +42,16 @@ pub(super) fn api_keys(messages: &[Message]) -> String {
     for request in &requests {
         let _ = writeln!(out, "ApiKey::{},", api_name(request));
     }
-    out.push_str("];\n\n/// Returns the API with this key, or `None` if Kafka 4.4 does not define it.\n#[must_use]\npub const fn from_code(code: i16) -> Option<ApiKey> {\nmatch code {\n");
+    out.push_str("];\n\n/// Returns the API with this key, or `None` if it is unknown.\n#[must_use]\npub const fn from_code(code: i16) -> Option<ApiKey> {\nmatch code {\n");
     for request in &requests {
         let _ = writeln!(out, "{} => Some(ApiKey::{}),", request.key.unwrap_or(-1), api_name(request));
     }
     out.push_str("_ => None,\n}\n}\n\n/// Returns the numeric API key used on the wire.\n#[must_use]\npub const fn code(self) -> i16 { self as i16 }\n\n");
+    let _ = writeln!(
+        out,
+        "/// Returns whether this is one of Thalweg's own APIs, which Kafka does not have.\n#[must_use]\npub const fn is_extension(self) -> bool {{ self.code() >= {} }}\n",
+        super::model::FIRST_EXTENSION_KEY
+    );
     out.push_str(
         "/// Returns the static properties of this API.\n#[must_use]\nconst fn row(self) -> Row {\nmatch self {\n",
     );
@@ -244,8 +249,10 @@ pub(super) fn metadata_records(messages: &[Message]) -> String {
 pub(super) fn emit_codec_table(messages: &[Message]) -> String {
     let mut out =
         format!("//! One entry per message, so that tests and fuzz targets cover all of them; {GENERATED_NOTICE}\n\n");
-    out.push_str("use super::Codec;\n\n/// All messages, in schema order.\npub static CODECS: &[Codec] = &[\n");
-    for message in messages {
+    out.push_str(
+        "use super::Codec;\n\n/// All of Kafka's messages, in schema order.\npub static CODECS: &[Codec] = &[\n",
+    );
+    for message in messages.iter().filter(|message| !message.is_extension()) {
         let lifetime = if message.struct_borrows_input(&message.name) { "<'_>" } else { "" };
         let _ = writeln!(out, "codec!({}::{}{lifetime}),", names::to_snake_case(&message.name), message.name);
     }

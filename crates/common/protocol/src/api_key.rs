@@ -188,6 +188,14 @@ pub enum ApiKey {
     StreamsGroupTopologyDescriptionUpdate = 93,
     /// UnregisterController.
     UnregisterController = 94,
+    /// AlterMirror.
+    AlterMirror = 20000,
+    /// DescribeMirrors.
+    DescribeMirrors = 20001,
+    /// AlterMirrorTopics.
+    AlterMirrorTopics = 20002,
+    /// SyncMirrorReplicas.
+    SyncMirrorReplicas = 20003,
 }
 
 impl ApiKey {
@@ -284,9 +292,13 @@ impl ApiKey {
         ApiKey::DeleteShareGroupOffsets,
         ApiKey::StreamsGroupTopologyDescriptionUpdate,
         ApiKey::UnregisterController,
+        ApiKey::AlterMirror,
+        ApiKey::DescribeMirrors,
+        ApiKey::AlterMirrorTopics,
+        ApiKey::SyncMirrorReplicas,
     ];
 
-    /// Returns the API with this key, or `None` if Kafka 4.4 does not define it.
+    /// Returns the API with this key, or `None` if it is unknown.
     #[must_use]
     pub const fn from_code(code: i16) -> Option<ApiKey> {
         match code {
@@ -381,6 +393,10 @@ impl ApiKey {
             92 => Some(ApiKey::DeleteShareGroupOffsets),
             93 => Some(ApiKey::StreamsGroupTopologyDescriptionUpdate),
             94 => Some(ApiKey::UnregisterController),
+            20000 => Some(ApiKey::AlterMirror),
+            20001 => Some(ApiKey::DescribeMirrors),
+            20002 => Some(ApiKey::AlterMirrorTopics),
+            20003 => Some(ApiKey::SyncMirrorReplicas),
             _ => None,
         }
     }
@@ -389,6 +405,12 @@ impl ApiKey {
     #[must_use]
     pub const fn code(self) -> i16 {
         self as i16
+    }
+
+    /// Returns whether this is one of Thalweg's own APIs, which Kafka does not have.
+    #[must_use]
+    pub const fn is_extension(self) -> bool {
+        self.code() >= 20000
     }
 
     /// Returns the static properties of this API.
@@ -1304,6 +1326,46 @@ impl ApiKey {
                 controller: true,
                 forwardable: true,
                 cluster_action: false,
+            },
+            ApiKey::AlterMirror => Row {
+                name: "AlterMirror",
+                low: 0,
+                high: 0,
+                flexible: 0,
+                broker: true,
+                controller: true,
+                forwardable: true,
+                cluster_action: false,
+            },
+            ApiKey::DescribeMirrors => Row {
+                name: "DescribeMirrors",
+                low: 0,
+                high: 0,
+                flexible: 0,
+                broker: true,
+                controller: false,
+                forwardable: false,
+                cluster_action: false,
+            },
+            ApiKey::AlterMirrorTopics => Row {
+                name: "AlterMirrorTopics",
+                low: 0,
+                high: 0,
+                flexible: 0,
+                broker: false,
+                controller: true,
+                forwardable: false,
+                cluster_action: true,
+            },
+            ApiKey::SyncMirrorReplicas => Row {
+                name: "SyncMirrorReplicas",
+                low: 0,
+                high: 0,
+                flexible: 0,
+                broker: true,
+                controller: false,
+                forwardable: false,
+                cluster_action: true,
             },
         }
     }

@@ -26,7 +26,10 @@ use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 /// Number of slots for per-API metrics, indexed by API key.
-const API_KEY_SLOTS: usize = 128;
+const API_KEY_SLOTS: usize = 160;
+/// The first of Thalweg's own API keys, and its slot.
+const FIRST_EXTENSION_KEY: usize = 20_000;
+const FIRST_EXTENSION_SLOT: usize = 128;
 /// The index in the per-API metric arrays at which requests with an unknown API key are counted.
 const UNKNOWN_API_SLOT: usize = API_KEY_SLOTS - 1;
 
@@ -350,6 +353,7 @@ impl Metrics {
     pub fn record_request(&self, api: Option<i16>, elapsed: Duration, failed: bool) {
         let at = api
             .and_then(|key| usize::try_from(key).ok())
+            .map(|key| key.checked_sub(FIRST_EXTENSION_KEY).map_or(key, |index| FIRST_EXTENSION_SLOT + index))
             .filter(|at| *at < UNKNOWN_API_SLOT)
             .unwrap_or(UNKNOWN_API_SLOT);
         let metrics = self.requests[at].get_or_init(Sharded::default).local();
@@ -401,7 +405,9 @@ impl Metrics {
     fn render_metric(&self, out: &mut String, row: &MetricDefinition, api: &dyn Fn(i16) -> Option<&'static str>) {
         let mut by_api = |render: &dyn Fn(&mut String, &ApiMetrics, &str)| {
             for (at, total) in (0..API_KEY_SLOTS).filter_map(|at| Some((at, self.api_totals(at)?))) {
-                let name = i16::try_from(at).ok().and_then(api).filter(|_| at != UNKNOWN_API_SLOT).unwrap_or("unknown");
+                let key = at.checked_sub(FIRST_EXTENSION_SLOT).map_or(at, |index| FIRST_EXTENSION_KEY + index);
+                let name =
+                    i16::try_from(key).ok().and_then(api).filter(|_| at != UNKNOWN_API_SLOT).unwrap_or("unknown");
                 render(out, &total, &format!("api=\"{name}\""));
             }
         };

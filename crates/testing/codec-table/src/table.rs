@@ -2,7 +2,7 @@
 
 use super::Codec;
 
-/// All messages, in schema order.
+/// All of Kafka's messages, in schema order.
 pub static CODECS: &[Codec] = &[
     codec!(produce_request::ProduceRequest<'_>),
     codec!(produce_response::ProduceResponse<'_>),

@@ -29,10 +29,10 @@ use types::{ApiError, MonotonicTime};
 type Handler = fn(&Arc<Broker>, &Caller, OptionalConnection<'_>, &mut Reader<'_>) -> Result<Reply, Reply>;
 type OptionalConnection<'a> = Option<&'a mut ConnectionContext<Session>>;
 
-/// Returns the APIs served on client listeners, with their versions, ordered by key.
+/// Returns the Kafka APIs served on client listeners, with their versions, ordered by key.
 #[must_use]
 pub fn supported_apis() -> Vec<(ApiKey, RangeInclusive<i16>)> {
-    let served = ApiKey::ALL.iter().filter(|key| is_enabled_on_listener(**key, false));
+    let served = ApiKey::ALL.iter().filter(|key| !key.is_extension() && is_enabled_on_listener(**key, false));
     served.filter_map(|key| Some((*key, supported_versions(*key)?))).collect()
 }
 

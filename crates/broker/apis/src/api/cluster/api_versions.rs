@@ -57,7 +57,7 @@ pub(crate) fn handle(
     {
         Ok(tags) => caller.reply_now(&ApiVersionsResponse {
             unknown_tags: tags.unwrap_or_default(),
-            ..build_response(context, caller)
+            ..build_response(context, caller, request.client_software_name == "thalweg")
         }),
         Err(error) => caller.reply_error(request, &error),
     }
@@ -113,9 +113,11 @@ fn is_software_name(text: &str) -> bool {
     edge(text.chars().next()) && edge(text.chars().next_back()) && text.chars().all(inner)
 }
 
-fn build_response(context: &NodeContext, caller: &Caller) -> ApiVersionsResponse<'static> {
+/// Builds the response. Thalweg's own APIs are listed only `with_extensions`, so other clients see exactly Kafka's.
+fn build_response(context: &NodeContext, caller: &Caller, with_extensions: bool) -> ApiVersionsResponse<'static> {
     let served =
         ApiKey::ALL.iter().filter(|key| crate::api::is_enabled_on_listener(**key, caller.is_on_controller_listener()));
+    let served = served.filter(|key| with_extensions || !key.is_extension());
     let image = context.image();
     // Advertise the client telemetry APIs (KIP-714) only if a metrics subscription exists, because librdkafka logs a
     // line whenever a broker offers them. Kafka likewise advertises them only when a metrics plugin is configured.
