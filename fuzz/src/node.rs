@@ -84,6 +84,7 @@ pub(crate) fn build_node_environment(disk: &FaultyMemDisk, clock: &Arc<InputCloc
         clock: Arc::clone(clock) as Arc<dyn Clock>,
         disk: Arc::new(disk.clone()),
         network: NetworkMode::Frames,
+        mirror_transport: None,
         startup_runner: Arc::new(SequentialExecutor),
         partition_dirs_per_step: NodeEnvironment::PARTITION_DIRS_PER_STEP,
         peer_connections: Some(PeerConnections::from_single_transport(

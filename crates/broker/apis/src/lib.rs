@@ -10,6 +10,7 @@ pub mod request;
 use api::records::fetch::{DelayedFollowerFetches, FetchSessions};
 use authentication::Authentication;
 use coordinator_runtime::Coordinators;
+use mirror_runtime::MirrorManager;
 use network::RequestMemory;
 use node_context::NodeContext;
 use partition::ReplicaManager;
@@ -34,6 +35,8 @@ pub struct Broker {
     pub coordinators: Arc<Coordinators>,
     /// The replica fetchers and pending ISR changes.
     pub replicas: Arc<ReplicaFetcherManager>,
+    /// Mirroring from other clusters.
+    pub mirrors: Arc<MirrorManager>,
     /// Tiered storage, if it is enabled.
     pub remote_log_manager: Option<Arc<RemoteLogManager>>,
     /// Authenticates connections.

@@ -386,7 +386,9 @@ impl PartitionRegistry {
         let local = config.node_id.to_string();
         let affects_all = changes.configs.iter().any(|(kind, name)| *kind == 4 && (name.is_empty() || *name == local));
         let named = changes.configs.iter().filter(|(kind, _)| *kind == 2);
-        let topics = named.filter_map(|(_, name)| image.topics().by_name(name));
+        let links = changes.configs.iter().filter(|(kind, _)| *kind == metadata::MIRROR_LINK_RESOURCE_TYPE);
+        let linked = links.filter_map(|(_, id)| image.topics().by_id(id.parse().ok()?));
+        let topics = named.filter_map(|(_, name)| image.topics().by_name(name)).chain(linked);
         let partitions = if affects_all {
             self.all_with_keys()
         } else {
@@ -495,6 +497,7 @@ fn resolve_config(config: &NodeConfig, image: &MetadataImage, topic: &str) -> (T
         tracing::error!(topic, %reason, "failed to parse the topic configs; using the defaults");
         TopicConfig::resolve(&|_| None, &BTreeMap::new()).expect("the default configs should be valid")
     });
+    resolved.mirror = image.mirror_of_topic(topic);
     if metadata::is_internal_topic(topic) || topic == remote_log::METADATA_TOPIC {
         // Always use fsync durability for internal topics and the remote log metadata topic. Clients rely on committed
         // offsets, so a crash must not roll them back. The remote log metadata must not be rolled back either, because

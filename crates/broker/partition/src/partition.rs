@@ -1,6 +1,6 @@
 //! One partition on this node: its log, its replication state machine and its waiting requests, behind one lock.
 //!
-//! Invariants: every change of the log end offset goes through `Partition::append`; the high watermark never exceeds
+//! Invariants: every change of the log end offset happens under that lock; the high watermark never exceeds
 //! what the topic's durability setting guarantees; waiters are woken after the lock is released. This module knows
 //! nothing about requests or responses.
 
@@ -14,6 +14,7 @@ mod flush_policy;
 mod follower;
 mod future_log;
 mod isr_check_requests;
+mod mirror;
 mod read;
 mod retention;
 mod tiered;
@@ -39,6 +40,7 @@ pub use disk_space::ReplicaPauseReason;
 pub(crate) use disk_space::may_use_reserve;
 pub use follower::FetchPosition;
 pub use future_log::{LogDirMoveError, MAX_BYTES_COPIED_UNDER_LOCK, append_chunk};
+pub use mirror::MirroredLog;
 pub use read::PartitionView;
 pub use read::{FollowerFetch, FoundOffset, ReadOutcome, ReadRequest, ReadWatch};
 pub use replication::Isolation;
@@ -165,6 +167,8 @@ struct LockedPartitionState {
     awaits_remote_state: bool,
     /// Whether the partition is listed in [`LogDirContext::isr_check_requests`].
     is_isr_check_requested: bool,
+    /// Whether a mirror keeps the partition read-only.
+    is_mirrored: bool,
     commit_queue_status: CommitQueueStatus,
     deleted: bool,
     /// Requests that wait for records to be committed.
@@ -187,12 +191,18 @@ struct RareState {
     flush_progress: Option<flush_policy::FlushProgress>,
     /// The coordinator that stores its state in this partition and must be notified of high watermark changes, if any.
     listener: Option<Weak<dyn HighWatermarkListener>>,
+    /// The offset from which the failover of a mirror may truncate the log, as the mirror coordinator last reported it.
+    rollback_offset: Option<Offset>,
 }
 
 impl RareState {
     fn is_empty(&self) -> bool {
-        let Self { fetch_progress, damage, flush_progress, listener } = self;
-        fetch_progress.is_none() && damage.is_none() && flush_progress.is_none() && listener.is_none()
+        let Self { fetch_progress, damage, flush_progress, listener, rollback_offset } = self;
+        fetch_progress.is_none()
+            && damage.is_none()
+            && flush_progress.is_none()
+            && listener.is_none()
+            && rollback_offset.is_none()
     }
 }
 
@@ -349,6 +359,7 @@ impl Partition {
             has_remote_gap: false,
             awaits_remote_state: false,
             is_isr_check_requested: false,
+            is_mirrored: config.mirror.is_some(),
             commit_queue_status: CommitQueueStatus::NotQueued,
             deleted: false,
             commit_waiters: Vec::new(),
@@ -449,12 +460,7 @@ impl Partition {
         moved.waiters.extend(state.take_waiters(PartitionEvent::Deleted));
         moved.waiters.extend(state.take_follower_waiters());
         if state.replica.leader_and_epoch() != known {
-            // Only the leader records where an epoch starts; a follower learns it from the batches.
-            if state.replica.is_leader() {
-                state.log.start_epoch(decision.leader_epoch);
-            } else {
-                state.log.remove_empty_epoch();
-            }
+            state.update_log_epoch();
             moved.waiters.extend(state.take_all_waiters());
         }
         // A newly elected leader must request a disk sync for the last records that it replicated as a follower,
@@ -541,6 +547,11 @@ impl Partition {
             // Checkpoint the log start offset when tiering is enabled. After a crash, a tiered log trusts the
             // checkpointed offset even if it is below the first local segment, so the checkpoint must be current.
             drop(self.dir_context.load().flusher.request_log_start_checkpoint());
+        }
+        if state.is_mirrored != config.mirror.is_some() {
+            state.is_mirrored = config.mirror.is_some();
+            state.rare_mut().rollback_offset = None;
+            state.update_log_epoch();
         }
         self.config.store(config);
         state.log.reconfigure(log);

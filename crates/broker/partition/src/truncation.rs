@@ -1,4 +1,4 @@
-//! Truncates the logs of followers, with the checkpoints that make a truncation crash-safe.
+//! Truncates the logs of followers and of mirrored leaders, with the checkpoints that make a truncation crash-safe.
 //!
 //! A checkpoint file lists every replica of its log directory. The logs are therefore truncated in batches:
 //!

@@ -9,7 +9,6 @@ mod disk_sync;
 mod fetcher;
 mod mailbox;
 mod repair;
-mod response_limit;
 mod status;
 mod threads;
 mod throttle;

@@ -5,6 +5,7 @@
 mod commit_batching;
 mod fetch_sessions;
 mod replica;
+mod response_limit;
 
 pub use commit_batching::CommitBatchingPolicy;
 pub use fetch_sessions::{
@@ -15,3 +16,4 @@ pub use replica::{
     DisabledSafetyChecks, FetchPurpose, FollowerIdentity, Isolation, IsrProposal, LeaderAndIsr, LeaderCompactionState,
     Replica,
 };
+pub use response_limit::ResponseLimit;

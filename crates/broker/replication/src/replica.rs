@@ -543,6 +543,20 @@ impl Replica {
         self.is_leader() && self.high_watermark == self.log_end && self.peers.as_deref().is_some_and(is_in_sync)
     }
 
+    /// Returns whether this is a leader whose log is identical on every replica that can be elected: all its records
+    /// are committed, and each of those replicas has fetched from the log end offset in the current epoch.
+    #[must_use]
+    pub fn is_fully_replicated(&self) -> bool {
+        let has_same_log = |node: &NodeId| {
+            let mut progress = self.peers.iter().flat_map(|others| &others.progress);
+            progress.any(|one| one.node == *node && one.broker_epoch != BrokerEpoch::NONE && one.end == self.log_end)
+        };
+        self.is_leader()
+            && self.check_min_isr().is_ok()
+            && self.high_watermark == self.log_end
+            && self.maximal_isr().iter().all(|node| *node == self.node || has_same_log(node))
+    }
+
     /// Returns the ISR change to propose, if one is needed. Followers that have not caught up for `lag_max_ms` are
     /// removed, and followers that have all committed records are added.
     /// Only one proposal can be pending. It stays pending until [`Replica::apply_leader_and_isr`] or

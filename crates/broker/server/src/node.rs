@@ -119,8 +119,8 @@ pub struct Node {
     replication_shutdown: Option<oneshot::Sender<()>>,
     /// The tiered storage threads, each with its shutdown signal.
     tiering_threads: Vec<(oneshot::Sender<()>, JoinHandle<()>)>,
-    /// The thread that samples consumer group lag, with its shutdown signal.
-    lag: Option<(oneshot::Sender<()>, Arc<OnDemandThread>)>,
+    /// The threads of the lag sampler and of mirroring, each with its shutdown signal.
+    on_demand_event_loops: Vec<(oneshot::Sender<()>, Arc<OnDemandThread>)>,
     stop_signal: Arc<(Mutex<bool>, Condvar)>,
 }
 
@@ -157,7 +157,7 @@ impl Node {
             cluster: Vec::new(),
             replication_shutdown: None,
             tiering_threads: Vec::new(),
-            lag: None,
+            on_demand_event_loops: Vec::new(),
             stop_signal: Arc::new((Mutex::new(false), Condvar::new())),
         };
         node.start_committers().map_err(StartError::Threads)?;
@@ -173,6 +173,7 @@ impl Node {
         }
         node.register_on_demand_threads();
         node.register_lag_sampler_thread();
+        node.register_mirror_threads();
         node.start_housekeeping().map_err(StartError::Threads)?;
         node.start_heartbeat(registration, listeners).map_err(StartError::Threads)?;
         node.start_coordinators().map_err(StartError::Threads)?;
@@ -359,7 +360,7 @@ impl Node {
     fn stop_threads(&mut self) {
         // Stop the consumer lag sampler first, so that it can write its last samples while partitions still accept
         // records.
-        if let Some((end, thread)) = self.lag.take() {
+        for (end, thread) in self.on_demand_event_loops.drain(..) {
             drop(end);
             thread.join();
         }

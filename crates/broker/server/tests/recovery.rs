@@ -203,6 +203,7 @@ fn test_environment(disk: Arc<dyn Disk>, clock: &Arc<ManualClock>) -> NodeEnviro
         clock: Arc::clone(clock) as Arc<dyn Clock>,
         disk,
         network: NetworkMode::Frames,
+        mirror_transport: None,
         startup_runner: Arc::new(SequentialExecutor),
         seed: 5,
         memory_usage: || None,

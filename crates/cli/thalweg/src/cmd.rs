@@ -17,6 +17,7 @@ pub(crate) mod http_services;
 pub(crate) mod kubernetes;
 mod local_cluster;
 pub(crate) mod migration;
+pub(crate) mod mirror;
 pub(crate) mod produce;
 pub(crate) mod profile;
 pub(crate) mod quota;
@@ -48,6 +49,7 @@ pub(crate) fn run(args: Args, words: &[OsString]) -> Result<(), Failure> {
         Command::Transaction(command) => client_command(command.connection().verbose, transaction::run(command)),
         Command::User(command) => client_command(command.connection().verbose, user::run(command)),
         Command::Acl(command) => client_command(command.connection().verbose, acl::run(command)),
+        Command::Mirror(args) => client_command(args.connection.verbose, mirror::run(args)),
         Command::Quota(command) => client_command(command.connection().verbose, quota::run(command)),
         Command::Token(command) => client_command(command.connection().verbose, token::run(command)),
         Command::Produce(command) => client_command(command.connection.verbose, produce::run(command)),

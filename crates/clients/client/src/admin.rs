@@ -8,6 +8,7 @@ mod cluster;
 mod configs;
 mod groups;
 mod health;
+mod mirrors;
 pub mod plan;
 mod reassignment;
 mod replicas;
@@ -32,6 +33,7 @@ pub use groups::{
     ShareOffset, TopicPartition,
 };
 pub use health::{ClusterHealth, HealthFinding, HealthProblem, HealthSeverity};
+pub use mirrors::{MirrorChange, mirror_to_json};
 pub use reassignment::{PartitionFailure, Reassignment};
 pub use replicas::ReplicaComparison;
 pub use tokens::DelegationToken;

@@ -435,15 +435,28 @@ impl Client {
         topics: Option<&'a [&'a str]>,
         create: bool,
     ) -> BoxedRequestFuture<'a, Vec<(String, types::ErrorCode)>> {
-        Box::pin(self.try_refresh_metadata(topics, create))
+        Box::pin(async move { self.try_refresh_metadata(self.any_channel().await?, topics, create).await })
+    }
+
+    /// Refreshes the metadata of `topics`, or of all topics, with one request to the given broker. Returns the topics
+    /// that had errors.
+    ///
+    /// # Errors
+    /// Fails if the broker is unknown or does not respond.
+    pub async fn refresh_from_broker(
+        &self,
+        node: i32,
+        topics: Option<&[&str]>,
+    ) -> Result<Vec<(String, types::ErrorCode)>, Error> {
+        self.try_refresh_metadata(self.channel(PoolId::SHARED, node).await?, topics, false).await
     }
 
     async fn try_refresh_metadata(
         &self,
+        channel: Channel,
         topics: Option<&[&str]>,
         create: bool,
     ) -> Result<Vec<(String, types::ErrorCode)>, Error> {
-        let channel = self.any_channel().await?;
         if channel.broker_versions(ApiKey::Metadata).is_none() && channel.broker_versions(ApiKey::Vote).is_some() {
             let address = channel.address();
             return Err(Error::Invalid(format!(

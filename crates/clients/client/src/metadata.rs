@@ -78,7 +78,8 @@ impl ClusterMetadata {
     /// Returns the partition's metadata, if known.
     #[must_use]
     pub fn partition(&self, topic: &str, partition: i32) -> Option<&PartitionMetadata> {
-        self.topics.get(topic)?.partitions.iter().find(|known| known.partition == partition)
+        let partitions = &self.topics.get(topic)?.partitions;
+        partitions.binary_search_by_key(&partition, |known| known.partition).ok().map(|at| &partitions[at])
     }
 
     /// Returns the highest replication factor among the known topics in `topics`.

@@ -79,6 +79,8 @@ pub struct NodeConfig {
     pub tiered_storage: Option<TieredStorageConfig>,
     /// All explicitly set values, as text.
     pub set: BTreeMap<String, String>,
+    /// `config.providers` and the providers' own settings, which resolve the secrets of mirrors.
+    pub config_providers: Properties,
     /// Per-listener configs.
     listener_configs: ListenerConfigs,
 }
@@ -343,6 +345,7 @@ fn parse_node_config(values: &RawConfigValues<'_>, properties: &Properties) -> R
         metrics_listen: values.get_or_default("thalweg.metrics.listen").unwrap_or_default().to_owned(),
         threads: size("thalweg.threads"),
         set: BTreeMap::new(),
+        config_providers: providers::provider_configs(properties),
         tiered_storage: None,
         listener_configs,
     })

@@ -111,6 +111,13 @@ pub fn check_resolved(key: &str, value: &str) -> Result<(), ProviderError> {
     Ok(())
 }
 
+/// Returns the properties that list and configure providers.
+pub(crate) fn provider_configs(properties: &Properties) -> Properties {
+    let mut providers = Properties::default();
+    properties.iter().filter(|(key, _)| is_provider_config(key)).for_each(|(key, value)| providers.set(key, value));
+    providers
+}
+
 /// Returns whether `key` lists or configures providers.
 pub(crate) fn is_provider_config(key: &str) -> bool {
     key.strip_prefix(PROVIDERS_CONFIG).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))

@@ -43,6 +43,8 @@ pub enum CompressionType {
 /// A topic's effective configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicConfig {
+    /// The mirror that keeps the topic read-only. It is not a config, so [`TopicConfig::resolve`] leaves it unset.
+    pub mirror: Option<String>,
     /// cleanup.policy contains compact.
     pub is_compacted: bool,
     /// cleanup.policy contains delete.
@@ -142,6 +144,7 @@ impl TopicConfig {
         let size = |name: &str| source.get_i64(name).map(|number| u64::try_from(number).unwrap_or(0));
         let (durability, flush) = source.durability_and_flush_policy()?;
         Ok(TopicConfig {
+            mirror: None,
             is_compacted: list_items(&policy).any(|word| word == "compact"),
             delete: list_items(&policy).any(|word| word == "delete"),
             compression: match name.as_str() {

@@ -11,6 +11,7 @@ pub mod custom_tagged_fields;
 pub mod frame;
 pub mod messages;
 pub mod metadata_record;
+pub mod mirror;
 pub mod replica_status;
 pub mod wire;
 

@@ -75,6 +75,12 @@ exported! {
     "thalweg_service_up" Gauge &["service"], "1 while a service process of this node is running and ready.";
     "thalweg_service_restarts_total" Counter &["service"], "Restarts of a service process.";
     "thalweg_service_memory_bytes" Gauge &["service"], "Anonymous memory of a service process. The memory limit applies to this value.";
+    "thalweg_mirror_state" Gauge &["mirror", "state"], "1 for the current state of a mirror.";
+    "thalweg_mirror_problems" Gauge &["mirror"], "Problems that keep topics, groups or ACLs from being mirrored. Reported by the mirror coordinator.";
+    "thalweg_mirror_failed_partitions" Gauge &["mirror"], "Mirrored partitions that cannot continue without an operator. Reported by the mirror coordinator.";
+    "thalweg_mirror_recovery_point_timestamp_seconds" Gauge &["mirror"], "The time to which a failover would roll back a mirror that has transactions, or 0 if it has no recovery point. Reported by the mirror coordinator.";
+    "thalweg_mirror_lag_seconds" Gauge &["mirror", "topic"], "The longest time since a partition of the topic had all of the source's records. Grows while the source is unreachable. Reported by the mirror coordinator.";
+    "thalweg_mirror_lag_records" Gauge &["mirror", "topic"], "Offsets that the source is known to have and this cluster lacks. Reported by the mirror coordinator.";
     "thalweg_sql_query_failed" Gauge &["query"], "1 while a persistent query has failed on any node. Served by the SQL service's HTTP port.";
     "thalweg_sql_skipped_records_total" Counter &["query", "reason"], "Records that a persistent query has skipped on all nodes, and its failed expressions. Served by the SQL service's HTTP port.";
     "process_open_fds" Gauge &[], "Open file descriptors.";

@@ -24,6 +24,7 @@ const LOGGERS: &[&str] = &[
     "thalweg_http_server",
     "thalweg_kerberos",
     "thalweg_log_dirs",
+    "thalweg_mirror_runtime",
     "thalweg_network",
     "thalweg_partition",
     "thalweg_raft_runtime",

@@ -110,7 +110,8 @@ impl Controller {
         ControllerResult { records, response: AlterConfigsResponse { responses, ..AlterConfigsResponse::default() } }
     }
 
-    /// Returns the new `values` of a resource, unless it is a topic and they violate the topic policy.
+    /// Returns the new `values` of a resource, unless it is a topic and they violate the topic policy or conflict
+    /// with its mirror.
     fn check_topic_policy(
         &self,
         policy: &ActiveTopicPolicy,
@@ -119,12 +120,14 @@ impl Controller {
         values: ConfigValues,
     ) -> Result<ConfigValues, ApiError> {
         if kind == resource_type::TOPIC_RESOURCE_TYPE {
-            self.check_topic_config_change(policy, name, &self.current_configs(kind, name), &values)?;
+            let before = self.current_configs(kind, name);
+            self.check_mirrored_configs(name, &before, &values)?;
+            self.check_topic_config_change(policy, name, &before, &values)?;
         }
         Ok(values)
     }
 
-    fn current_configs(&self, kind: i8, name: &str) -> ConfigValues {
+    pub(crate) fn current_configs(&self, kind: i8, name: &str) -> ConfigValues {
         self.image.configs(kind, name).map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
     }
 
@@ -193,7 +196,7 @@ impl Controller {
         Ok(())
     }
 
-    fn check_values(&self, kind: i8, name: &str, values: &ConfigValues) -> Result<(), ApiError> {
+    pub(crate) fn check_values(&self, kind: i8, name: &str, values: &ConfigValues) -> Result<(), ApiError> {
         let invalid = |reason: String| ApiError::new(ErrorCode::InvalidConfig, reason);
         match kind {
             resource_type::TOPIC_RESOURCE_TYPE if name.is_empty() => {
@@ -419,10 +422,15 @@ impl Controller {
             Ok(changed) => changed,
             Err(error) => return Some(error),
         };
-        if validate_only {
-            return None;
+        if !validate_only {
+            records.extend(self.config_records(kind, name, &changed));
         }
-        let current = self.current_configs(kind, name);
+        None
+    }
+
+    /// Returns the records that turn a resource's current configs into `changed`.
+    pub(crate) fn config_records(&self, kind: i8, name: &str, changed: &ConfigValues) -> Vec<VersionedRecord> {
+        let (current, mut records) = (self.current_configs(kind, name), Vec::new());
         let keys: BTreeSet<&String> = current.keys().chain(changed.keys()).collect();
         for key in keys {
             if current.get(key) != changed.get(key) {
@@ -437,7 +445,7 @@ impl Controller {
                 records.extend(self.clear_elr_record(kind, name, key));
             }
         }
-        None
+        records
     }
 }
 

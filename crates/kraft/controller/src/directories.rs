@@ -20,6 +20,10 @@ use types::{ApiError, BrokerEpoch, ErrorCode, NodeId, Uuid};
 pub fn assign_replica_dirs(records: &mut [VersionedRecord], node: NodeId, mut choose: impl FnMut() -> Option<Uuid>) {
     for (record, _) in records {
         let MetadataRecord::Partition(partition) = record else { continue };
+        // Mirroring restates existing partitions, whose logs already have a directory.
+        if partition.partition_epoch > 0 {
+            continue;
+        }
         // Before `metadata.version` 3.7-IV2 the directory list is empty.
         for (replica, directory) in partition.replicas.iter().zip(&mut partition.directories) {
             if *replica == node.0 && directory.is_open_dir() {

@@ -41,13 +41,18 @@ enum InternalTopicOwner {
     Service,
 }
 
-const INTERNAL_TOPICS: [InternalTopic; 6] = [
+const INTERNAL_TOPICS: [InternalTopic; 7] = [
     InternalTopic { name: "__consumer_offsets", required: COMPACTED_CONFIGS, owner: InternalTopicOwner::Brokers },
     InternalTopic { name: "__transaction_state", required: COMPACTED_CONFIGS, owner: InternalTopicOwner::Brokers },
     InternalTopic { name: "__share_group_state", required: RETAIN_FOREVER_CONFIGS, owner: InternalTopicOwner::Brokers },
     InternalTopic {
         name: "__remote_log_metadata",
         required: RETAIN_FOREVER_CONFIGS,
+        owner: InternalTopicOwner::Brokers,
+    },
+    InternalTopic {
+        name: metadata::MIRROR_STATE_TOPIC,
+        required: COMPACTED_CONFIGS,
         owner: InternalTopicOwner::Brokers,
     },
     InternalTopic { name: "_schemas", required: COMPACTED_CONFIGS, owner: InternalTopicOwner::Service },

@@ -6,6 +6,8 @@ use crate::{Controller, ControllerResult, DeadLetterAuthor, ResponseProgress};
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
 use protocol::messages::alter_client_quotas_request::AlterClientQuotasRequest;
 use protocol::messages::alter_configs_request::AlterConfigsRequest;
+use protocol::messages::alter_mirror_request::AlterMirrorRequest;
+use protocol::messages::alter_mirror_topics_request::AlterMirrorTopicsRequest;
 use protocol::messages::alter_partition_reassignments_request::AlterPartitionReassignmentsRequest;
 use protocol::messages::alter_partition_request::AlterPartitionRequest;
 use protocol::messages::alter_user_scram_credentials_request::AlterUserScramCredentialsRequest;
@@ -138,5 +140,7 @@ decided! {
     CreateDelegationTokenRequest<'_>: |request, controller, asked| Ok(controller.create_token(request, asked));
     RenewDelegationTokenRequest<'_>: |request, controller, asked| controller.renew_token(request, asked);
     ExpireDelegationTokenRequest<'_>: |request, controller, asked| controller.expire_token(request, asked);
+    AlterMirrorRequest<'_>: |request, controller, _asked| controller.alter_mirror(request);
+    AlterMirrorTopicsRequest<'_>: |request, controller, _asked| controller.alter_mirror_topics(request);
     AllocateProducerIdsRequest: |request, controller, _asked| controller.allocate_producer_ids(request);
 }

@@ -23,13 +23,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use types::{ApiError, BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Uuid};
 
 /// Maximum number of partitions that one request may create, so that its records fit in one batch of the metadata log.
-const MAX_PARTITIONS_PER_REQUEST: usize = 10_000;
+pub(crate) const MAX_PARTITIONS_PER_REQUEST: usize = 10_000;
 const TOPIC_RESOURCE_TYPE: i8 = 2;
 /// The topic of the metadata log itself.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// A validated topic that is ready to be created.
-struct ValidatedTopic {
+pub(crate) struct ValidatedTopic {
     assignments: Vec<Vec<NodeId>>,
     configs: BTreeMap<String, String>,
 }
@@ -67,7 +67,7 @@ impl Controller {
         ControllerResult { records, response: CreateTopicsResponse { topics, ..CreateTopicsResponse::default() } }
     }
 
-    fn plan_topic(
+    pub(crate) fn plan_topic(
         &mut self,
         topic: &CreatableTopic<'_>,
         policy: &ActiveTopicPolicy,
@@ -231,25 +231,12 @@ impl Controller {
         // As in Kafka, a topic ID is returned even in validate-only mode.
         let topic_id = self.random_uuid();
         if !validate_only {
-            let name: Cow<'static, str> = Cow::Owned(topic.name.to_string());
-            records.push((TopicRecord { name: name.clone(), topic_id, ..TopicRecord::default() }.into(), 0));
-            records.extend(plan.configs.iter().map(|(key, value)| {
-                let record = ConfigRecord {
-                    resource_type: TOPIC_RESOURCE_TYPE,
-                    resource_name: name.clone(),
-                    name: Cow::Owned(key.clone()),
-                    value: Some(Cow::Owned(value.clone())),
-                    ..ConfigRecord::default()
-                };
-                (record.into(), 0)
-            }));
             // A topic that is restored from a backup contains batches that carry the original topic's leader epochs.
             // Its partitions therefore start at the leader epoch from the topic's restore config, rather than at 0.
             let origin =
                 plan.configs.get(RestoreSource::CONFIG_NAME).and_then(|text| text.parse::<RestoreSource>().ok());
             let epoch = origin.map_or(LeaderEpoch(0), |origin| origin.leader_epoch);
-            let new = |(replicas, index): (&Vec<NodeId>, i32)| self.new_partition(topic_id, index, replicas, epoch);
-            records.extend(plan.assignments.iter().zip(0..).map(new));
+            records.extend(self.new_topic_records(&topic.name, topic_id, &plan, epoch));
         }
         CreatableTopicResult {
             name: Cow::Owned(topic.name.to_string()),
@@ -260,6 +247,39 @@ impl Controller {
             configs: Some(self.describe_topic_configs(&plan.configs)),
             ..CreatableTopicResult::default()
         }
+    }
+
+    pub(crate) fn new_topic_records(
+        &self,
+        name: &str,
+        topic_id: Uuid,
+        plan: &ValidatedTopic,
+        epoch: LeaderEpoch,
+    ) -> Vec<VersionedRecord> {
+        let name: Cow<'static, str> = Cow::Owned(name.to_owned());
+        let mut records = vec![(TopicRecord { name: name.clone(), topic_id, ..TopicRecord::default() }.into(), 0)];
+        records.extend(plan.configs.iter().map(|(key, value)| {
+            let record = ConfigRecord {
+                resource_type: TOPIC_RESOURCE_TYPE,
+                resource_name: name.clone(),
+                name: Cow::Owned(key.clone()),
+                value: Some(Cow::Owned(value.clone())),
+                ..ConfigRecord::default()
+            };
+            (record.into(), 0)
+        }));
+        let new = |(replicas, index): (&Vec<NodeId>, i32)| self.new_partition(topic_id, index, replicas, epoch);
+        records.extend(plan.assignments.iter().zip(0..).map(new));
+        records
+    }
+
+    /// Returns the records that delete a topic. Its mirror link remains only if it reserves the source's topic ID.
+    pub(crate) fn topic_removal_records(&self, topic_id: Uuid) -> Vec<VersionedRecord> {
+        let link = self.image.mirror_link(topic_id).filter(|link| link.source_topic_id == topic_id);
+        let remaining = link.map(|link| link.released().to_configs()).unwrap_or_default();
+        let mut records = vec![(RemoveTopicRecord { topic_id, ..RemoveTopicRecord::default() }.into(), 0)];
+        records.extend(self.config_records(metadata::MIRROR_LINK_RESOURCE_TYPE, &topic_id.to_string(), &remaining));
+        records
     }
 
     fn new_partition(
@@ -375,7 +395,7 @@ impl Controller {
                     let checked = InternalTopic::by_name(&topic).map_or(Ok(()), InternalTopic::check_deletion);
                     match checked.and_then(|()| spend(partitions)) {
                         Ok(()) => {
-                            records.push((RemoveTopicRecord { topic_id, ..RemoveTopicRecord::default() }.into(), 0));
+                            records.extend(self.topic_removal_records(topic_id));
                             let name = Some(Cow::Owned(topic));
                             DeletableTopicResult { name, topic_id, ..DeletableTopicResult::default() }
                         }
@@ -424,8 +444,11 @@ impl Controller {
         for topic in request.topics.iter().filter(|topic| responded.insert(&*topic.name)) {
             let added = if twice.contains(&*topic.name) {
                 Err(ApiError::new(ErrorCode::InvalidRequest, "Duplicate topic name."))
+            } else if let Some(mirror) = self.image.mirror_of_topic(&topic.name) {
+                let reason = format!("Mirror {mirror} copies this topic. Add the partitions at the source.");
+                Err(ApiError::new(ErrorCode::PolicyViolation, reason))
             } else {
-                self.add_partitions(topic, &policy, &mut budget)
+                self.add_partitions(topic, &policy, &mut budget, LeaderEpoch(0))
             };
             let added = added.and_then(|new| spend(new.len()).map(|()| new));
             let name = Cow::Owned(topic.name.to_string());
@@ -450,11 +473,12 @@ impl Controller {
         }
     }
 
-    fn add_partitions(
+    pub(crate) fn add_partitions(
         &mut self,
         requested: &CreatePartitionsTopic<'_>,
         policy: &ActiveTopicPolicy,
         budget: &mut usize,
+        leader_epoch: LeaderEpoch,
     ) -> Result<Vec<VersionedRecord>, ApiError> {
         let (_, id) = self.find_topic(Some(&requested.name), Uuid::ZERO)?;
         let topic = self.image.topics().by_id(id).expect("the topic was just found");
@@ -497,7 +521,7 @@ impl Controller {
             let mut other_factors = assignments.iter().map(Vec::len).filter(|replicas| Some(*replicas) != existing);
             other_factors.try_for_each(|replicas| policy.check_replication_factor(replicas))
         })?;
-        let new = |(replicas, index): (&Vec<NodeId>, i32)| self.new_partition(id, index, replicas, LeaderEpoch(0));
+        let new = |(replicas, index): (&Vec<NodeId>, i32)| self.new_partition(id, index, replicas, leader_epoch);
         Ok(assignments.iter().zip(now..).map(new).collect())
     }
 }

@@ -6,6 +6,7 @@
 
 mod features;
 mod image;
+mod mirrors;
 mod names;
 mod snapshot;
 mod topics;
@@ -16,6 +17,7 @@ pub use features::{
 };
 pub use image::changes::MetadataChanges;
 pub use image::{BrokerRegistration, ConfigResource, MetadataImage, MetadataProvenance, QuotaEntity, is_online_dir};
-pub use names::{check_topic_name, has_collision, is_internal_topic};
+pub use mirrors::{MIRROR_LINK_RESOURCE_TYPE, MIRROR_RESOURCE_TYPE, Mirror, MirrorLink};
+pub use names::{MIRROR_STATE_TOPIC, check_topic_name, has_collision, is_internal_topic};
 pub use snapshot::partition_record;
 pub use topics::{PartitionCondition, PartitionRegistration, TopicImage, Topics};

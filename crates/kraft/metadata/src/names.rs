@@ -3,8 +3,12 @@
 /// Maximum topic name length. The name plus a partition number and a suffix must fit in a file name.
 const MAX_TOPIC_NAME_LENGTH: usize = 249;
 
+/// The topic that stores the progress of mirrors. The leader of its first partition is the mirror coordinator.
+pub const MIRROR_STATE_TOPIC: &str = "__thalweg_mirrors";
+
 /// Topics that only brokers write to.
-const INTERNAL_TOPIC_NAMES: &[&str] = &["__consumer_offsets", "__transaction_state", "__share_group_state"];
+const INTERNAL_TOPIC_NAMES: &[&str] =
+    &["__consumer_offsets", "__transaction_state", "__share_group_state", MIRROR_STATE_TOPIC];
 
 /// Validates a topic name.
 ///

@@ -167,6 +167,7 @@ impl Machine {
             clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
             disk,
             network: NetworkMode::Frames,
+            mirror_transport: None,
             startup_runner: Arc::new(SequentialExecutor),
             partition_dirs_per_step: self.partition_dirs_per_step,
             peer_connections: Some(self.peer_connections.clone()),

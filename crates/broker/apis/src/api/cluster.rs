@@ -8,6 +8,7 @@ pub(crate) mod client_quotas;
 pub(crate) mod describe_cluster;
 pub(crate) mod describe_log_dirs;
 pub(crate) mod describe_quorum;
+pub(crate) mod mirrors;
 pub(crate) mod raft_voters;
 pub(crate) mod scram;
 pub(crate) mod tokens;

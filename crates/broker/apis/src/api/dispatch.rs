@@ -14,6 +14,7 @@ use network::{ConnectionContext, Reply};
 use protocol::ApiKey;
 use protocol::frame::{self, HeaderError};
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
+use protocol::messages::alter_mirror_topics_request::AlterMirrorTopicsRequest;
 use protocol::messages::alter_partition_request::AlterPartitionRequest;
 use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
 use protocol::messages::broker_registration_request::BrokerRegistrationRequest;
@@ -144,10 +145,12 @@ fn required_cluster_operation(key: ApiKey) -> Option<Operation> {
     use ApiKey as Key;
     let operation = match key {
         Key::DescribeAcls
+        | Key::DescribeMirrors
         | Key::DescribeQuorum
         | Key::DescribeUserScramCredentials
         | Key::ListPartitionReassignments => Operation::Describe,
         Key::AddRaftVoter
+        | Key::AlterMirror
         | Key::AlterPartitionReassignments
         | Key::AlterReplicaLogDirs
         | Key::AlterUserScramCredentials
@@ -161,6 +164,7 @@ fn required_cluster_operation(key: ApiKey) -> Option<Operation> {
         Key::DescribeClientQuotas | Key::ListConfigResources => Operation::DescribeConfigs,
         Key::AlterClientQuotas => Operation::AlterConfigs,
         Key::AllocateProducerIds
+        | Key::AlterMirrorTopics
         | Key::AlterPartition
         | Key::AssignReplicasToDirs
         | Key::BeginQuorumEpoch
@@ -174,6 +178,7 @@ fn required_cluster_operation(key: ApiKey) -> Option<Operation> {
         | Key::InitializeShareGroupState
         | Key::ReadShareGroupState
         | Key::ReadShareGroupStateSummary
+        | Key::SyncMirrorReplicas
         | Key::UpdateRaftVoter
         | Key::Vote
         | Key::WriteShareGroupState => Operation::ClusterAction,
@@ -271,6 +276,10 @@ fn inter_node_api_handler(key: ApiKey) -> Option<Handler> {
         ApiKey::AddRaftVoter => |broker, caller, _, body| Ok(api::cluster::raft_voters::add(&broker.context, caller, decode(caller, body)?)),
         ApiKey::RemoveRaftVoter => |broker, caller, _, body| Ok(api::cluster::raft_voters::remove(&broker.context, caller, decode(caller, body)?)),
         ApiKey::UpdateRaftVoter => |broker, caller, _, body| Ok(api::cluster::raft_voters::update(&broker.context, caller, decode(caller, body)?)),
+        ApiKey::AlterMirror => |broker, caller, _, body| Ok(api::cluster::mirrors::alter(broker, caller, decode(caller, body)?)),
+        ApiKey::DescribeMirrors => |broker, caller, _, body| Ok(api::cluster::mirrors::describe(broker, caller, &decode(caller, body)?)),
+        ApiKey::AlterMirrorTopics => |broker, caller, _, body| Ok(api::nodes::handle_on_controller(&broker.context, caller, decode::<AlterMirrorTopicsRequest<'_>>(caller, body)?.into_owned())),
+        ApiKey::SyncMirrorReplicas => |broker, caller, _, body| Ok(api::cluster::mirrors::sync_replicas(broker, caller, decode(caller, body)?)),
         _ => return None,
     };
     Some(handler)

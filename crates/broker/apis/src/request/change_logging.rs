@@ -85,6 +85,7 @@ fn describe_change(
             let topic = before.topics().by_id(removed.topic_id)?;
             Some(format!("deleted topic {}", topic.name()))
         }
+        MetadataRecord::Config(config) if config.resource_type == metadata::MIRROR_LINK_RESOURCE_TYPE => None,
         MetadataRecord::Config(config) => Some(describe_config_change(config)),
         MetadataRecord::PartitionChange(change) => describe_reassignment(before, change),
         MetadataRecord::AccessControlEntry(acl) => Some(format!("created ACL {}", describe_acl(acl)?)),
@@ -156,10 +157,12 @@ fn describe_config_change(config: &ConfigRecord<'_>) -> String {
         4 if resource.is_empty() => "all brokers".to_owned(),
         4 => format!("broker {resource}"),
         32 => format!("group {resource}"),
+        metadata::MIRROR_RESOURCE_TYPE => format!("mirror {resource}"),
         kind => format!("resource {resource} of type {kind}"),
     };
     let name = truncate_and_escape(&config.name);
-    let is_secret = config.resource_type == 4 && config::is_sensitive(&config.name);
+    let is_secret = (config.resource_type == 4 && config::is_sensitive(&config.name))
+        || config::is_secret_mirror_setting(&config.name);
     match &config.value {
         None => format!("reset {name} of {resource_label} to its default"),
         Some(_) if is_secret => format!("set {name} of {resource_label}"),

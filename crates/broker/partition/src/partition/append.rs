@@ -96,6 +96,7 @@ impl Partition {
     ) -> Result<Option<TxnVerificationGuard>, ApiError> {
         let state = self.lock();
         state.check_can_serve(LeaderEpoch::NONE)?;
+        self.check_writable(&state)?;
         Ok(state.log.producers().new_transaction(id, epoch, own_epoch)?)
     }
 
@@ -217,6 +218,8 @@ impl Partition {
         match self.append(&validate_internal_batch(&bytes)?, -1, CommitRequester::Caller, check, now) {
             Ok(written) => Ok(written.required_offset),
             Err(_) if is_repeated => Ok(self.uncommitted_end_offset()),
+            // A mirrored log has no records of local transactions. An error would make the coordinator retry forever.
+            Err(error) if error.code == ErrorCode::PolicyViolation => Ok(None),
             Err(error) => Err(error),
         }
     }
@@ -229,7 +232,7 @@ impl Partition {
         (awaited.end > state.replica.high_watermark()).then_some(awaited)
     }
 
-    /// Appends a validated batch, unless `check` rejects it.
+    /// Appends a validated batch, unless the partition is read-only or `check` rejects the batch.
     pub(super) fn append(
         self: &Arc<Self>,
         batch: &ValidBatch<'_>,
@@ -238,10 +241,26 @@ impl Partition {
         check: impl FnOnce(&Log) -> Result<(), ProducerStateError>,
         now: Timestamp,
     ) -> Result<AppendOutcome, ApiError> {
+        let check = |state: &LockedPartitionState| {
+            state.check_can_serve(LeaderEpoch::NONE)?;
+            self.check_writable(state)?;
+            Ok(check(&state.log)?)
+        };
+        self.append_if(batch, acks, requester, check, now)
+    }
+
+    /// Appends a validated batch if `check` passes, which must verify that this node is the leader.
+    pub(super) fn append_if(
+        self: &Arc<Self>,
+        batch: &ValidBatch<'_>,
+        acks: i16,
+        requester: CommitRequester,
+        check: impl FnOnce(&LockedPartitionState) -> Result<(), ApiError>,
+        now: Timestamp,
+    ) -> Result<AppendOutcome, ApiError> {
         let config = self.config.load();
         let mut state = self.lock();
-        state.check_can_serve(LeaderEpoch::NONE)?;
-        check(&state.log)?;
+        check(&state)?;
         if acks == -1 {
             state.replica.check_min_isr()?;
         }
@@ -308,7 +327,7 @@ impl Partition {
     }
 }
 
-fn validate_internal_batch(bytes: &[u8]) -> Result<ValidBatch<'_>, ApiError> {
+pub(super) fn validate_internal_batch(bytes: &[u8]) -> Result<ValidBatch<'_>, ApiError> {
     ValidBatch::from_internal_batch(bytes).map_err(|error| {
         ApiError::new(ErrorCode::UnknownServerError, format!("the node built an invalid batch: {error}"))
     })

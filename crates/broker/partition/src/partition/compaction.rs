@@ -46,7 +46,9 @@ impl Partition {
         if state.has_unsynced_closed_segment() {
             self.dir_context.load().flusher.request_segment_flush();
         }
-        state.last_stable_offset().min(state.synced_end_offset())
+        let end = state.last_stable_offset().min(state.synced_end_offset());
+        // Stay one record below, so that a truncation leaves a local segment with the producer state.
+        state.rollback_offset().map_or(end, |rollback| end.min(rollback.max(Offset(1)).plus(-1)))
     }
 
     /// Returns whether compaction or tiered storage is waiting for a flush of this log.

@@ -114,7 +114,7 @@ impl Partition {
     /// Returns NOT_LEADER_OR_FOLLOWER if `epoch` is stale.
     pub fn prepare_truncation(&self, epoch: LeaderEpoch, shared: (LeaderEpoch, Offset)) -> Result<Offset, ApiError> {
         let mut state = self.lock();
-        state.check_is_follower(epoch)?;
+        state.check_may_truncate(epoch)?;
         let log_end = state.log.log_end();
         let to = match state.log.epochs().end_offset_for(shared.0, log_end) {
             Some((_, end)) => end.min(shared.1),
@@ -137,7 +137,7 @@ impl Partition {
     /// must be repaired first; the log is then unchanged.
     pub fn truncate_to(self: &Arc<Self>, epoch: LeaderEpoch, to: Offset) -> Result<(), ApiError> {
         let mut state = self.lock();
-        state.check_is_follower(epoch)?;
+        state.check_may_truncate(epoch)?;
         state.check_prepared_for_truncation(to)?;
         let corruption = state.log.find_corruption_before_truncation(to);
         if let Ok(Some(from)) = corruption {
@@ -147,7 +147,7 @@ impl Partition {
             return Err(ApiError::new(ErrorCode::CorruptMessage, reason));
         }
         let (log_end, high_watermark) = (state.log.log_end(), state.replica.high_watermark());
-        if to < high_watermark {
+        if to < high_watermark && !state.is_mirrored {
             tracing::warn!(partition = %self.tp, %to, %high_watermark, "truncating committed records: an out-of-sync replica became the leader");
         }
         let done =
@@ -167,7 +167,7 @@ impl Partition {
     /// Returns the errors of [`Partition::prepare_truncation`], or a storage error.
     pub fn truncate_fully_and_start_at(&self, epoch: LeaderEpoch, start: Offset) -> Result<(), ApiError> {
         let mut state = self.lock();
-        state.check_is_follower(epoch)?;
+        state.check_may_truncate(epoch)?;
         state.check_prepared_for_truncation(Offset::ZERO)?;
         let done = state.log.truncate_fully(start);
         self.finish_truncation(state, done, replication::Replica::on_truncated_fully)?;
@@ -251,6 +251,14 @@ pub(super) fn complete_batches_len(bytes: &[u8]) -> usize {
 }
 
 impl super::LockedPartitionState {
+    /// Checks that the log follows another one in leader epoch `epoch`: the leader's, or that of a mirror's source.
+    fn check_may_truncate(&self, epoch: LeaderEpoch) -> Result<(), ApiError> {
+        match self.is_mirrored && self.replica.is_leader() {
+            true => self.check_can_serve(epoch),
+            false => self.check_is_follower(epoch),
+        }
+    }
+
     /// Checks that this replica is a follower in leader epoch `epoch`. This prevents a fetch response from an earlier
     /// epoch from being applied.
     pub(super) fn check_is_follower(&self, epoch: LeaderEpoch) -> Result<(), ApiError> {

@@ -522,7 +522,7 @@ impl Partition {
     ) -> Result<Option<(LeaderEpoch, Offset)>, ApiError> {
         let state = self.lock();
         state.check_can_serve(believed)?;
-        Ok(state.log.epochs().end_offset_for(requested_epoch, state.log.log_end()))
+        Ok(state.epoch_end(requested_epoch))
     }
 }
 
@@ -532,7 +532,7 @@ fn find_diverging_epoch(
     request: &ReadRequest,
 ) -> Result<Option<(LeaderEpoch, Offset)>, ApiError> {
     let requested_epoch = request.last_fetched_epoch;
-    match state.log.epochs().end_offset_for(requested_epoch, state.log.log_end()) {
+    match state.epoch_end(requested_epoch) {
         Some((epoch, end)) if epoch < requested_epoch || end < request.offset => Ok(Some((epoch, end))),
         Some(_) => Ok(None),
         None => {

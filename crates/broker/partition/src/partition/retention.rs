@@ -11,6 +11,7 @@ impl Partition {
     pub fn delete_records(&self, before: Option<Offset>) -> Result<Offset, ApiError> {
         let mut state = self.lock();
         state.check_can_serve(LeaderEpoch::NONE)?;
+        self.check_writable(&state)?;
         let config = self.config.load();
         if !config.delete && config.is_compacted {
             return Err(ApiError::new(

@@ -230,9 +230,8 @@ impl Partition {
         }
         self.dir_context.load().disk_space.claim(DiskWriter::TieredState, epochs.len() + producers.len())?;
         state.awaits_remote_state = false;
-        let epoch = state.replica.leader_and_epoch().1;
         let done = state.log.reset_from_remote(offset, log_start, epochs, producers);
-        state.log.start_epoch(epoch);
+        state.update_log_epoch();
         self.finish_truncation(state, done, replication::Replica::on_truncated_fully)
     }
 }

@@ -161,6 +161,7 @@ fn assemble_node(
     let replica_manager = Arc::new(ReplicaManager { context: Arc::clone(&context), partitions, log_dirs, prefetcher });
     let broker = Arc::new(Broker {
         coordinators: coordinators.connect_subsystems(&replica_manager, Arc::clone(&policies.authorization)),
+        mirrors: mirror_runtime::MirrorManager::new(Arc::clone(&replica_manager), environment.mirror_transport.clone()),
         context,
         replica_manager,
         replicas,

@@ -24,6 +24,9 @@ pub struct NodeEnvironment {
     pub peer_connections: Option<PeerConnections>,
     /// The tiered storage dependencies. If `None`, they come from the node's config.
     pub tiered_storage: Option<TieredStorageDeps>,
+    /// The transport with which mirroring reaches both clusters, instead of sockets. A stepped node mirrors only if it
+    /// has one.
+    pub mirror_transport: Option<Arc<dyn PeerTransport>>,
     /// The short-lived threads that open logs at startup, and that sync many files at once in the background.
     pub startup_runner: Arc<dyn ParallelRunner>,
     /// The number of partition directories that the node creates or renames before it applies newer metadata.
@@ -125,6 +128,7 @@ impl NodeEnvironment {
             network: NetworkMode::Sockets,
             peer_connections: None,
             tiered_storage: None,
+            mirror_transport: None,
             startup_runner: Arc::new(ThreadPerTaskRunner),
             partition_dirs_per_step: Self::PARTITION_DIRS_PER_STEP,
             seed,

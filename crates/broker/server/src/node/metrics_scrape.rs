@@ -5,6 +5,7 @@
 
 mod groups;
 mod health;
+mod mirrors;
 mod process;
 
 use apis::Broker;
@@ -28,6 +29,7 @@ pub(crate) async fn render_all(broker: &Arc<Broker>, services: &[ServiceStatus])
     process::write_service_metrics(services, &mut out);
     health::write_health_metrics(broker, &mut out);
     write_node_metrics(broker, &image, &mut out);
+    mirrors::write_mirror_metrics(broker, &image, &mut out);
     write_traffic_metrics(broker, &image, &mut out);
     let partition_lags = groups::write_local_group_metrics(broker, series_max, &mut out).await;
     write_partition_metrics(&leader_partitions(broker, &image), &mut out);

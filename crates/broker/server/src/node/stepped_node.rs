@@ -111,11 +111,15 @@ impl SteppedNode {
                 None,
             ));
         }
+        let for_clients = addresses.iter().find(|(listener, _)| !listener.is_controller);
+        let bootstrap = for_clients.map(|(_, address)| address.to_string()).unwrap_or_default();
+        if environment.mirror_transport.is_some() && broker.context.config.roles.broker {
+            tasks.set.borrow().spawn_local(Arc::clone(&broker.mirrors).run_leaders());
+            tasks.set.borrow().spawn_local(Arc::clone(&broker.mirrors).run_coordinator(bootstrap.clone(), None));
+        }
         if let Some((remote_logs, outside)) = broker.remote_log_manager.clone().zip(environment.tiered_storage.as_ref())
         {
             remote_logs.serve_reads_on_current_runtime();
-            let for_clients = addresses.iter().find(|(listener, _)| !listener.is_controller);
-            let bootstrap = for_clients.map(|(_, address)| address.to_string()).unwrap_or_default();
             let cluster =
                 LocalClusterAccess { bootstrap, security: None, transport: Some(Arc::clone(&outside.transport)) };
             tasks.set.borrow().spawn_local(tiers::run(Arc::clone(&broker.replica_manager), remote_logs, cluster));

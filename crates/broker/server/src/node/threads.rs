@@ -195,26 +195,66 @@ impl Node {
         if !config.roles.broker || config.value("thalweg.group.lag.history") != Some("true") {
             return;
         }
+        let coordinators = Arc::clone(&self.broker.coordinators);
+        let has_groups =
+            |broker: &Broker| broker.context.quorum.borrow_image().topics().by_name(GroupShardState::TOPIC).is_some();
+        self.register_event_loop_thread("lag", has_groups, async move |ended| {
+            thread_priority::lower_priority();
+            lag::run(coordinators, ended).await;
+        });
+    }
+
+    /// Prepares the two threads of cluster mirroring, which start once the cluster has a mirror.
+    pub(super) fn register_mirror_threads(&mut self) {
+        let (is_needed, broker) = (|broker: &Broker| broker.mirrors.is_needed(), Arc::clone(&self.broker));
+        self.register_event_loop_thread("mirror-fetch", is_needed, async move |ended| {
+            let _panic_guard = broker.context.halt.panic_guard("the mirror fetchers");
+            tokio::select! {
+                () = Arc::clone(&broker.mirrors).run_leaders() => {}
+                _ = ended => {}
+            }
+        });
+        let (broker, host) = (Arc::clone(&self.broker), self.service_host());
+        self.register_event_loop_thread("mirror-sync", is_needed, async move |ended| {
+            let _panic_guard = broker.context.halt.panic_guard("the mirror coordinator");
+            let bootstrap = host.listener_address(&broker.context.inter_broker_listener);
+            match broker.authentication.internal_client_security() {
+                Ok(security) => tokio::select! {
+                    () = Arc::clone(&broker.mirrors).run_coordinator(bootstrap, security) => {}
+                    _ = ended => {}
+                },
+                Err(error) => {
+                    tracing::error!(%error, "the mirror coordinator cannot connect to the inter-broker listener")
+                }
+            }
+        });
+    }
+
+    /// Prepares a thread with an event loop, which starts once `is_needed`. `work` receives the shutdown signal.
+    fn register_event_loop_thread(
+        &mut self,
+        name: &'static str,
+        is_needed: fn(&Broker) -> bool,
+        work: impl AsyncFnOnce(oneshot::Receiver<()>) + Send + 'static,
+    ) {
         let (end, ended) = oneshot::channel::<()>();
-        let broker = Arc::clone(&self.broker);
         let (runtime_sender, runtime) = std::sync::mpsc::sync_channel::<tokio::runtime::Runtime>(1);
         let body = move || {
-            thread_priority::lower_priority();
             let runtime = runtime.recv().expect("the runtime is built before the thread starts");
-            runtime.block_on(lag::run(Arc::clone(&broker.coordinators), ended));
+            tokio::task::LocalSet::new().block_on(&runtime, work(ended));
         };
         // Building a runtime fails while the process has no free file descriptor, so retry it on each tick.
-        let has_groups = move |broker: &Broker| {
-            if broker.context.quorum.borrow_image().topics().by_name(GroupShardState::TOPIC).is_none() {
+        let can_start = move |broker: &Broker| {
+            if !is_needed(broker) {
                 return false;
             }
             let built = tokio::runtime::Builder::new_current_thread().enable_all().build();
             if let Err(error) = &built {
-                tracing::warn!(%error, "failed to start the group lag sampler; retrying");
+                tracing::warn!(thread = name, %error, "failed to start a thread; retrying");
             }
             built.is_ok_and(|runtime| runtime_sender.try_send(runtime).is_ok())
         };
-        self.lag = Some((end, Arc::new(OnDemandThread::new("lag".into(), has_groups, body))));
+        self.on_demand_event_loops.push((end, Arc::new(OnDemandThread::new(name.into(), can_start, body))));
     }
 
     /// Runs `work` on a dedicated thread until the node stops.
@@ -250,8 +290,12 @@ impl Node {
     pub(super) fn start_housekeeping(&mut self) -> std::io::Result<()> {
         let mut background = HousekeepingState::new(Arc::clone(&self.broker));
         let broker = Arc::clone(&self.broker);
-        let prepared: Vec<_> =
-            self.on_demand_threads.iter().chain(self.lag.iter().map(|(_, lag)| lag)).cloned().collect();
+        let prepared: Vec<_> = self
+            .on_demand_threads
+            .iter()
+            .chain(self.on_demand_event_loops.iter().map(|(_, thread)| thread))
+            .cloned()
+            .collect();
         let mut pools = PoolSchedule::default();
         let committers = self.on_demand_committers.clone();
         let short_tick = self.short_tick_interval();

@@ -65,6 +65,9 @@ pub(crate) enum Command {
     /// Manage ACLs and explain authorization decisions
     #[command(subcommand, visible_alias = "acls")]
     Acl(crate::cmd::acl::AclCommand),
+    /// Mirror another cluster with its offsets, and cut over to this one
+    #[command(visible_alias = "mirrors")]
+    Mirror(crate::cmd::mirror::MirrorArgs),
     /// Manage client quotas
     #[command(subcommand, visible_alias = "quotas")]
     Quota(crate::cmd::quota::QuotaCommand),

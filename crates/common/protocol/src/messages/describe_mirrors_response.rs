@@ -210,6 +210,7 @@ pub struct MirrorProgress<'a> {
     pub source_contact_time: i64,
     pub recovery_point_time: i64,
     pub has_exact_group_offsets: bool,
+    pub has_synced_topics: bool,
     pub group_count: i32,
     pub acl_count: i32,
     pub problems: Vec<Cow<'a, str>>,
@@ -227,6 +228,7 @@ impl Default for MirrorProgress<'_> {
             source_contact_time: -1,
             recovery_point_time: -1,
             has_exact_group_offsets: Default::default(),
+            has_synced_topics: Default::default(),
             group_count: Default::default(),
             acl_count: Default::default(),
             problems: Default::default(),
@@ -247,6 +249,7 @@ impl<'a> Decode<'a> for MirrorProgress<'a> {
         value.source_contact_time = reader.i64()?;
         value.recovery_point_time = reader.i64()?;
         value.has_exact_group_offsets = reader.bool()?;
+        value.has_synced_topics = reader.bool()?;
         value.group_count = reader.i32()?;
         value.acl_count = reader.i32()?;
         value.problems = reader.array(true, |reader| reader.string(true))?;
@@ -265,6 +268,7 @@ impl Encode for MirrorProgress<'_> {
         sink.i64(self.source_contact_time);
         sink.i64(self.recovery_point_time);
         sink.bool(self.has_exact_group_offsets);
+        sink.bool(self.has_synced_topics);
         sink.i32(self.group_count);
         sink.i32(self.acl_count);
         sink.length(true, Some(self.problems.len()))?;
@@ -300,6 +304,7 @@ impl MirrorProgress<'_> {
             source_contact_time: self.source_contact_time,
             recovery_point_time: self.recovery_point_time,
             has_exact_group_offsets: self.has_exact_group_offsets,
+            has_synced_topics: self.has_synced_topics,
             group_count: self.group_count,
             acl_count: self.acl_count,
             problems: self.problems.into_iter().map(|element| Cow::Owned(element.into_owned())).collect(),

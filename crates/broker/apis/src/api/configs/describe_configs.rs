@@ -63,15 +63,20 @@ fn store_status_entry(broker: &Broker, resource: &DescribeConfigsResource<'_>) -
     let is_named = resource.configuration_keys.iter().flatten().any(|key| **key == *STORE_STATUS_CONFIG);
     let is_this_broker = resource.resource_type == resource::BROKER && !resource.resource_name.is_empty();
     let remote_logs = broker.remote_log_manager.as_ref().filter(|_| is_named && is_this_broker)?;
-    Some(ConfigEntry {
-        name: Cow::Borrowed(STORE_STATUS_CONFIG),
-        value: Some(remote_logs.store_error().unwrap_or_default()),
+    Some(read_only_entry(STORE_STATUS_CONFIG.into(), remote_logs.store_error().unwrap_or_default()))
+}
+
+/// Returns an entry that reports a state. It appears as a default, so that tools which copy configs skip it.
+fn read_only_entry(name: Cow<'static, str>, value: String) -> ConfigEntry {
+    ConfigEntry {
+        name,
+        value: Some(value),
         read_only: true,
         source: ConfigSource::Default,
         is_sensitive: false,
         synonyms: Vec::new(),
         config_type: ConfigType::String,
-    })
+    }
 }
 
 fn is_requested(resource: &DescribeConfigsResource<'_>, name: &str) -> bool {
@@ -89,10 +94,12 @@ fn config_entries(context: &NodeContext, resource: &DescribeConfigsResource<'_>)
         resource::TOPIC => {
             metadata::check_topic_name(name)
                 .map_err(|reason| ApiError::new(ErrorCode::InvalidTopicException, reason))?;
-            if image.topics().by_name(name).is_none() {
+            let Some(topic) = image.topics().by_name(name) else {
                 return Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, format!("topic {name} does not exist")));
-            }
-            Ok(context.topic_config_entries(&image, name))
+            };
+            let link = image.mirror_link(topic.id()).into_iter().flat_map(|link| link.to_configs());
+            let link = link.map(|(name, value)| read_only_entry(name.into(), value));
+            Ok(context.topic_config_entries(&image, name).into_iter().chain(link).collect())
         }
         resource::BROKER if name.is_empty() => Ok(context.default_broker_config_entries(&image)),
         resource::BROKER => match name.parse::<i32>() {

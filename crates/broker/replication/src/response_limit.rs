@@ -15,7 +15,7 @@ const INITIAL_BYTES_MAX: usize = 2 << 20;
 
 /// The maximum size of the next fetch response.
 #[derive(Debug)]
-pub(crate) struct ResponseLimit {
+pub struct ResponseLimit {
     bytes: usize,
     bytes_min: usize,
     bytes_initial: usize,
@@ -25,19 +25,20 @@ pub(crate) struct ResponseLimit {
 impl ResponseLimit {
     /// Creates a limit between `replica.fetch.min.bytes` and `replica.fetch.response.max.bytes`. It starts at twice
     /// `replica.fetch.max.bytes` or at `INITIAL_BYTES_MAX`, whichever is less.
-    pub(crate) fn new(bytes_min: usize, partition_bytes_max: usize, bytes_max: usize) -> Self {
+    pub fn new(bytes_min: usize, partition_bytes_max: usize, bytes_max: usize) -> Self {
         let bytes_min = bytes_min.max(MIN_BYTES).min(bytes_max);
         let bytes_initial = partition_bytes_max.saturating_mul(2).min(INITIAL_BYTES_MAX).clamp(bytes_min, bytes_max);
         Self { bytes: bytes_initial, bytes_min, bytes_initial, bytes_max }
     }
 
-    pub(crate) fn bytes(&self) -> usize {
+    /// Returns the limit for the next request, in bytes.
+    pub fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Adjusts the limit after a response with `bytes` of records. The response took `elapsed`, of which the leader may
     /// have spent up to `max_wait` waiting for records.
-    pub(crate) fn on_response(&mut self, bytes: usize, elapsed: Duration, max_wait: Duration) {
+    pub fn on_response(&mut self, bytes: usize, elapsed: Duration, max_wait: Duration) {
         let next = if elapsed > max_wait + TARGET_TRANSFER_TIME {
             usize::try_from(bytes as u128 * TARGET_TRANSFER_TIME.as_millis() / elapsed.as_millis()).unwrap_or(bytes)
         } else if bytes <= self.bytes / 2 {
@@ -51,7 +52,7 @@ impl ResponseLimit {
     }
 
     /// Lowers the limit after a timeout, because the leader may need too long to read that much from its disk.
-    pub(crate) fn on_timeout(&mut self) {
+    pub fn on_timeout(&mut self) {
         self.bytes = (self.bytes / 4).max(self.bytes_min);
     }
 }

@@ -1,0 +1,411 @@
+//! The I/O of the mirror coordinator. For each mirror it repeats this cycle:
+//!
+//! 1. Sample the source's offsets, and then copy its topics, configs and ACLs.
+//! 2. Send directives to the local replicas, and collect their leaders' reports.
+//! 3. Store the progress, and then commit group offsets.
+//! 4. Advance a cutover, and publish the progress.
+//!
+//! A change to the mirror interrupts step 1, so an unreachable source never delays a failover.
+
+mod acls;
+mod groups;
+mod sampling;
+mod state_topic;
+mod topics;
+
+use crate::cluster::{Cluster, MirrorError, check_code};
+use crate::{LOCAL_TIMEOUT, MirrorManager, TICK, TaskGuard};
+use client::ChannelOptions;
+use config::MirrorConfig;
+use futures_util::future::join_all;
+use metadata::{MetadataImage, Mirror};
+use mirror_coordinator::{MirrorCoordinator, SourceSample, StoredMirror};
+use protocol::messages::alter_mirror_topics_request::{AlterMirrorTopicsRequest, MirrorTopicChange};
+use protocol::messages::describe_mirrors_response::MirrorProgress;
+use protocol::messages::sync_mirror_replicas_request::SyncMirrorReplicasRequest;
+use protocol::mirror::MirrorState;
+use state_topic::StateTopic;
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use tokio::time::{Duration, Instant};
+
+/// How long a failover waits for one last sample of a source that may still be running.
+const LAST_SAMPLE_TIMEOUT: Duration = Duration::from_secs(1);
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+/// The number of messages of each kind that are shown, and the number of characters in each.
+const MAX_MESSAGES: usize = 100;
+const MAX_MESSAGE_CHARS: usize = 1_000;
+/// The number of partitions in one request to the controller, whose records must fit in one metadata batch.
+const MAX_CHANGED_PARTITIONS: usize = 2_000;
+/// Configs and ACLs are read once in this many sync intervals.
+const CONFIG_SYNC_INTERVALS: u32 = 5;
+
+/// The progress of a mirror after its last cycle.
+pub(crate) struct PublishedProgress {
+    progress: MirrorProgress<'static>,
+    /// The time after which the next cycle is overdue, so that caught-up partitions may no longer be.
+    valid_until: i64,
+}
+
+impl PublishedProgress {
+    pub(crate) fn at(&self, now: i64) -> MirrorProgress<'static> {
+        let mut progress = MirrorProgress { time: now, ..self.progress.clone() };
+        let partitions = progress.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+        partitions.filter(|_| now > self.valid_until).for_each(|one| one.time_lag_ms += now - self.progress.time);
+        progress
+    }
+}
+
+pub(crate) async fn run(manager: Arc<MirrorManager>, bootstrap: String, options: ChannelOptions) {
+    loop {
+        let result = coordinate(&manager, &bootstrap, &options).await;
+        manager.progress.lock().clear();
+        let backoff =
+            result.inspect_err(|error| tracing::warn!(%error, "the mirror coordinator is unavailable; retrying"));
+        tokio::time::sleep(backoff.map_or(RETRY_BACKOFF, |()| TICK)).await;
+    }
+}
+
+/// Runs a task for each mirror, for as long as this node is the coordinator in one epoch.
+async fn coordinate(
+    manager: &Arc<MirrorManager>,
+    bootstrap: &str,
+    options: &ChannelOptions,
+) -> Result<(), MirrorError> {
+    let Some(state_topic) = StateTopic::open(manager).await?.map(Rc::new) else { return Ok(()) };
+    let local = Rc::new(Cluster::connect(bootstrap, options.clone(), None).await?);
+    let (mut stored, mut tasks) = (state_topic.load().await?, BTreeMap::new());
+    while state_topic.is_leader() {
+        let mirrors: BTreeMap<_, _> =
+            manager.replicas.context.image().mirrors().map(|mirror| (mirror.id, mirror)).collect();
+        let deleted: Vec<_> =
+            stored.keys().chain(tasks.keys()).filter(|id| !mirrors.contains_key(*id)).copied().collect();
+        for id in deleted {
+            drop((stored.remove(&id), tasks.remove(&id), manager.progress.lock().remove(&id)));
+            state_topic.write(id, None).await?;
+        }
+        for (id, mirror) in mirrors {
+            if let std::collections::btree_map::Entry::Vacant(entry) = tasks.entry(id) {
+                let task =
+                    MirrorTask::new(manager, &state_topic, &local, mirror, stored.remove(&id).unwrap_or_default())?;
+                entry.insert(TaskGuard(manager.spawn(task.run())));
+            }
+        }
+        tokio::time::sleep(TICK).await;
+    }
+    Ok(())
+}
+
+/// The messages of one cycle. See `MirrorProgress`.
+#[derive(Default)]
+struct Messages {
+    problems: Vec<String>,
+    notes: Vec<String>,
+    waiting_for: Vec<String>,
+}
+
+struct MirrorTask {
+    manager: Arc<MirrorManager>,
+    state_topic: Rc<StateTopic>,
+    local: Rc<Cluster>,
+    source: Option<Rc<Cluster>>,
+    mirror: Mirror,
+    config: MirrorConfig,
+    core: MirrorCoordinator,
+    /// The progress that is known to be committed to the state topic.
+    last_stored: Option<StoredMirror>,
+    topics: topics::TopicSync,
+    groups: groups::GroupSync,
+    acl_problem: Option<String>,
+    configs_due_at: Instant,
+    cycles: usize,
+    messages: Messages,
+    logged_problems: Vec<Cow<'static, str>>,
+}
+
+impl MirrorTask {
+    fn new(
+        manager: &Arc<MirrorManager>,
+        state_topic: &Rc<StateTopic>,
+        local: &Rc<Cluster>,
+        mirror: Mirror,
+        stored: StoredMirror,
+    ) -> Result<Self, MirrorError> {
+        Ok(Self {
+            manager: Arc::clone(manager),
+            state_topic: Rc::clone(state_topic),
+            local: Rc::clone(local),
+            source: None,
+            config: parse_settings(&mirror)?,
+            mirror,
+            core: MirrorCoordinator::new(stored),
+            last_stored: None,
+            topics: topics::TopicSync::default(),
+            groups: groups::GroupSync::default(),
+            acl_problem: None,
+            configs_due_at: Instant::now(),
+            cycles: 0,
+            messages: Messages::default(),
+            logged_problems: Vec::new(),
+        })
+    }
+
+    async fn run(mut self) {
+        // Publish the stored progress first, because the source may take long to time out.
+        if !self.mirror.state.is_finished() && self.store().await.is_ok() {
+            self.sync_replicas(&self.manager.replicas.context.image()).await;
+        }
+        self.publish(Duration::ZERO);
+        while !self.mirror.state.is_finished() {
+            let started_at = Instant::now();
+            if let Err(error) = self.cycle().await {
+                self.messages.problems.push(error.to_string());
+            }
+            let pause = self.pause_after(started_at.elapsed());
+            self.publish(pause + started_at.elapsed());
+            let _timed_out = tokio::time::timeout(pause, changed(&self.manager, &self.mirror)).await;
+        }
+    }
+
+    /// Returns the time until the next cycle. A large mirror spends at most half its time in cycles.
+    fn pause_after(&self, cycle: Duration) -> Duration {
+        let interval = self.config.sync_interval;
+        match self.mirror.state {
+            MirrorState::FailingOver | MirrorState::Stopping => TICK,
+            _ if self.topics.has_changed => TICK * 2,
+            MirrorState::Promoting => interval.min(RETRY_BACKOFF) / 4,
+            // A failover loses the transactions since the last cycle.
+            MirrorState::Mirroring if self.core.has_transactions() => (interval / 4).max(cycle.min(LOCAL_TIMEOUT)),
+            _ => interval.max(cycle.min(LOCAL_TIMEOUT)),
+        }
+    }
+
+    async fn cycle(&mut self) -> Result<(), MirrorError> {
+        let image = self.manager.replicas.context.image();
+        let mirror =
+            image.mirror(&self.mirror.name).filter(|now| now.id == self.mirror.id).ok_or("the mirror was deleted")?;
+        if mirror.version != self.mirror.version {
+            tracing::info!(mirror = mirror.name, state = mirror.state.name(), "mirror changed");
+            self.source.take_if(|_| mirror.settings != self.mirror.settings);
+            (self.config, self.mirror, self.configs_due_at) = (parse_settings(&mirror)?, mirror, Instant::now());
+        }
+        let state = self.mirror.state;
+        self.cycles = self.cycles.wrapping_add(1);
+        if state.is_finished() {
+            return Ok(());
+        }
+        // Directives must depend only on stored progress, and the last cycle may have failed to store it.
+        self.store().await?;
+        let topics = image.mirrored_topics(&self.mirror.name).map(|(topic, _)| topic);
+        self.core.set_topics(self.manager.now(), state, topics);
+        if state != MirrorState::Stopping {
+            let (manager, mirror) = (Arc::clone(&self.manager), self.mirror.clone());
+            let sample = tokio::select! {
+                biased;
+                sample = self.sync_with_source(&image) => sample,
+                () = changed(&manager, &mirror) => return Ok(()),
+                () = tokio::time::sleep(LAST_SAMPLE_TIMEOUT), if state == MirrorState::FailingOver => Err("it did not respond in time".into()),
+            };
+            if let Err(error) = &sample {
+                self.source = None;
+                self.messages.problems.insert(0, format!("cannot read the source: {error}"));
+            } else {
+                self.core.stored.last_problems = self.messages.problems.iter().take(MAX_MESSAGES).cloned().collect();
+            }
+            self.core.on_sample(state, sample.ok());
+        }
+        self.sync_replicas(&image).await;
+        let has_synced_groups = self.sync_groups().await?;
+        self.store().await?;
+        self.advance_cutover(&image, has_synced_groups).await
+    }
+
+    async fn sync_with_source(&mut self, image: &MetadataImage) -> Result<SourceSample, MirrorError> {
+        self.topics.has_changed = false;
+        let source = match self.source.clone() {
+            Some(source) => source,
+            None => {
+                let source = self.manager.connect_to_source(&self.config, Some(&self.mirror.source_cluster_id)).await?;
+                source.refresh(None).await?;
+                Rc::clone(self.source.insert(Rc::new(source)))
+            }
+        };
+        let mut sample = self.sample(&source).await;
+        let are_configs_due = self.mirror.state == MirrorState::Promoting
+            || self.mirror.state.is_fetching() && Instant::now() >= self.configs_due_at;
+        // ACLs go first, so that a new topic is protected from the start.
+        if are_configs_due {
+            self.acl_problem =
+                self.sync_acls(&source, image).await.err().map(|error| format!("cannot copy ACLs: {error}"));
+        }
+        self.sync_topics(&source, image, are_configs_due, &mut sample).await?;
+        self.messages.problems.extend(self.acl_problem.clone());
+        if are_configs_due {
+            self.configs_due_at = Instant::now() + self.config.sync_interval * CONFIG_SYNC_INTERVALS;
+        }
+        Ok(sample)
+    }
+
+    async fn sync_replicas(&mut self, image: &MetadataImage) {
+        let mut requests: BTreeMap<i32, SyncMirrorReplicasRequest> = BTreeMap::new();
+        let registration = |id, index| image.topics().by_id(id)?.partition(index);
+        for directive in self.core.directives(&self.mirror) {
+            let replicas =
+                registration(directive.topic_id, directive.partition_index).into_iter().flat_map(|one| &one.replicas);
+            for node in replicas.filter(|node| image.is_alive(**node)) {
+                let new = || SyncMirrorReplicasRequest { mirror_id: self.mirror.id, ..Default::default() };
+                requests.entry(node.0).or_insert_with(new).replicas.push(directive.clone());
+            }
+        }
+        let send = async |(node, request): (&i32, &SyncMirrorReplicasRequest)| {
+            if self.local.channel(*node).await.is_err() {
+                self.local.refresh(Some(&[])).await?;
+            }
+            let response = self.local.send(*node, request).await?.decode()?.into_owned();
+            check_code("SyncMirrorReplicas", response.error_code).map(|()| response.leaders)
+        };
+        let mut leaders = Vec::new();
+        for (node, result) in requests.keys().zip(join_all(requests.iter().map(send)).await) {
+            match result {
+                Ok(reported) => leaders.extend(reported),
+                Err(error) => {
+                    self.messages.notes.push(format!("broker {node} has not reported its partitions: {error}"))
+                }
+            }
+        }
+        leaders.retain(|one| {
+            registration(one.topic_id, one.partition_index)
+                .is_some_and(|known| one.leader_epoch >= known.leader_epoch.0)
+        });
+        leaders.sort_by_key(|one| one.leader_epoch);
+        self.core.on_leaders(self.mirror.state, leaders);
+    }
+
+    async fn store(&mut self) -> Result<(), MirrorError> {
+        if self.last_stored.as_ref() != Some(&self.core.stored) {
+            self.last_stored = None;
+            let written = self.state_topic.write(self.mirror.id, Some(&self.core.stored)).await;
+            written.map_err(|error| format!("cannot store the mirror's progress: {error}"))?;
+            self.last_stored = Some(self.core.stored.clone());
+        }
+        Ok(())
+    }
+
+    async fn advance_cutover(&mut self, image: &MetadataImage, has_synced_groups: bool) -> Result<(), MirrorError> {
+        self.messages.waiting_for = match self.mirror.state {
+            MirrorState::Promoting => [self.messages.problems.clone(), self.core.promotion_blockers()].concat(),
+            MirrorState::FailingOver => self.core.failover_blockers(self.mirror.cutover),
+            MirrorState::Stopping if has_synced_groups => self.release_topics(image).await?,
+            MirrorState::Stopping => self.messages.problems.clone(),
+            MirrorState::Mirroring | MirrorState::Paused | MirrorState::Promoted | MirrorState::FailedOver => {
+                return Ok(());
+            }
+        };
+        if self.messages.waiting_for.is_empty() {
+            self.send_to_controller(Vec::new()).await?;
+            let _timed_out = tokio::time::timeout(LOCAL_TIMEOUT, changed(&self.manager, &self.mirror)).await;
+        }
+        Ok(())
+    }
+
+    /// Makes each topic writable whose partitions are ready, and returns what the others are waiting for.
+    async fn release_topics(&self, image: &MetadataImage) -> Result<Vec<String>, MirrorError> {
+        let (mut releases, mut waiting_for) = (Vec::new(), Vec::new());
+        for (topic, _) in image.mirrored_topics(&self.mirror.name) {
+            self.core.release(topic).map_or_else(|reason| waiting_for.push(reason), |change| releases.push(change));
+        }
+        let failures = self.change_topics(releases).await?;
+        Ok(waiting_for
+            .into_iter()
+            .chain(failures.iter().map(|(topic, reason)| format!("topic {topic}: {reason}")))
+            .collect())
+    }
+
+    /// Sends changes to the controller, and returns the reason for each topic that it rejects.
+    async fn change_topics(
+        &self,
+        changes: Vec<MirrorTopicChange<'static>>,
+    ) -> Result<BTreeMap<String, String>, MirrorError> {
+        let (mut changes, mut failures) = (changes.into_iter().peekable(), BTreeMap::new());
+        let size = |change: &MirrorTopicChange<'_>| change.partitions.len() + change.partition_count.max(1) as usize;
+        while let Some(first) = changes.next() {
+            let (mut total, mut batch) = (size(&first), vec![first]);
+            while let Some(next) = changes.next_if(|next| total + size(next) <= MAX_CHANGED_PARTITIONS) {
+                total += size(&next);
+                batch.push(next);
+            }
+            failures.extend(self.send_to_controller(batch).await?);
+        }
+        Ok(failures)
+    }
+
+    /// Sends one AlterMirrorTopics request. Without topics, it advances the cutover.
+    async fn send_to_controller(
+        &self,
+        topics: Vec<MirrorTopicChange<'static>>,
+    ) -> Result<Vec<(String, String)>, MirrorError> {
+        let request = AlterMirrorTopicsRequest {
+            mirror: self.mirror.name.clone().into(),
+            mirror_id: self.mirror.id,
+            mirror_version: self.mirror.version,
+            coordinator_epoch: self.state_topic.epoch.0,
+            advance_cutover: topics.is_empty(),
+            topics,
+            ..AlterMirrorTopicsRequest::default()
+        };
+        let response = self.manager.replicas.context.controller.send_request(0, &request, LOCAL_TIMEOUT).await?;
+        check_code("AlterMirrorTopics", response.error_code)?;
+        Ok(response.failures.into_iter().map(|one| (one.topic.into_owned(), one.reason.into_owned())).collect())
+    }
+
+    /// Publishes the progress, whose next update is expected after `period`.
+    fn publish(&mut self, period: Duration) {
+        let (image, now) = (self.manager.replicas.context.image(), self.manager.now());
+        let read_only = image.mirrored_topics(&self.mirror.name).map(|(topic, _)| &**topic.name()).collect();
+        let mut progress = self.core.progress(now, &self.mirror, &read_only);
+        progress.has_synced_topics = self.source.is_some() && !self.topics.has_changed;
+        let Messages { mut problems, notes, waiting_for } = std::mem::take(&mut self.messages);
+        if self.source.is_none() || self.mirror.state.is_finished() {
+            let earlier: Vec<_> =
+                self.core.stored.last_problems.iter().filter(|one| !problems.contains(one)).cloned().collect();
+            problems.extend(earlier);
+        }
+        progress.notes = limit(progress.notes.into_iter().map(Cow::into_owned).chain(notes).collect());
+        (progress.problems, progress.waiting_for) = (limit(problems), limit(waiting_for));
+        for problem in progress.problems.iter().filter(|problem| !self.logged_problems.contains(problem)) {
+            tracing::warn!(mirror = self.mirror.name, %problem, "mirroring is incomplete");
+        }
+        self.logged_problems.clone_from(&progress.problems);
+        let overdue_at = now + (period * 2 + RETRY_BACKOFF).as_millis() as i64;
+        let valid_until = if self.mirror.state.is_finished() { i64::MAX } else { overdue_at };
+        self.manager.progress.lock().insert(self.mirror.id, Arc::new(PublishedProgress { progress, valid_until }));
+    }
+}
+
+fn parse_settings(mirror: &Mirror) -> Result<MirrorConfig, MirrorError> {
+    MirrorConfig::parse(&mirror.settings).map_err(|error| format!("mirror {}: {error}", mirror.name).into())
+}
+
+/// Waits until the definition of a mirror changes.
+async fn changed(manager: &MirrorManager, mirror: &Mirror) {
+    loop {
+        tokio::time::sleep(TICK).await;
+        if manager.replicas.context.image().mirror(&mirror.name).as_ref() != Some(mirror) {
+            return;
+        }
+    }
+}
+
+/// Bounds messages, and removes the control characters that the source's names and errors could contain.
+fn limit(mut messages: Vec<String>) -> Vec<Cow<'static, str>> {
+    if messages.len() > MAX_MESSAGES {
+        let omitted = messages.split_off(MAX_MESSAGES).len();
+        messages.push(format!("and {omitted} more"));
+    }
+    messages
+        .iter()
+        .map(|message| message.chars().filter(|c| !c.is_control()).take(MAX_MESSAGE_CHARS).collect())
+        .collect()
+}

@@ -1,0 +1,250 @@
+//! Makes the local log a prefix of the source's before a partition fetches.
+//!
+//! Leader epochs locate a divergence (KIP-279), after an unclean election at the source or in a failback. The local log
+//! may be the only copy, so the batches around that point are compared before anything is truncated. The comparison
+//! also detects a recreated topic at a source that has no topic IDs.
+
+use super::fetcher::{fetch_partition, fetch_topic, fetch_version, records_of};
+use super::leader::{Assignment, MAX_OFFSET, Problem, is_in_range};
+use crate::MirrorManager;
+use crate::cluster::{OffsetKind, check_code, list_offsets_request, send};
+use client::Channel;
+use futures_util::{StreamExt, stream};
+use partition::partition::MirroredLog;
+use partition::truncation::{Truncation, TruncationTarget, truncate_all};
+use protocol::messages::fetch_request::FetchRequest;
+use protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use record::{BatchHeader, Batches};
+use types::{ErrorCode, LeaderEpoch, Offset, Uuid};
+
+const MAX_CONCURRENT_ALIGNMENTS: usize = 32;
+
+/// The change that a log needs, and the incident to report if that loses or skips records.
+type Repair = (TruncationTarget, Option<String>);
+
+/// The result of comparing a local batch with the source's at the same offset.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Comparison {
+    Same,
+    Different,
+    /// Retention or compaction has changed one of the two.
+    Unknown,
+    /// The offset is above the source's high watermark.
+    Uncommitted,
+}
+
+/// Aligns partitions with their leader at the source, and returns those that can fetch now.
+pub(super) async fn align_all(
+    manager: &MirrorManager,
+    channel: &Channel,
+    assignments: Vec<Assignment>,
+) -> Vec<Assignment> {
+    let align =
+        async |assignment: Assignment| (Alignment { channel, assignment: &assignment }.find_repair().await, assignment);
+    let results: Vec<_> = stream::iter(assignments).map(align).buffered(MAX_CONCURRENT_ALIGNMENTS).collect().await;
+    let (mut aligned, mut truncations, mut truncated) = (Vec::new(), Vec::new(), Vec::new());
+    for (result, assignment) in results.into_iter().filter(|(_, assignment)| assignment.is_current()) {
+        let leader = &assignment.leader;
+        match result {
+            Ok(None) => aligned.push(assignment),
+            Ok(Some((target, incident))) => {
+                truncations.push(Truncation {
+                    partition: leader.partition.clone(),
+                    leader_epoch: leader.epoch,
+                    target,
+                });
+                truncated.push((assignment, incident));
+            }
+            Err(problem) => assignment.retry(problem),
+        }
+    }
+    for (result, (Assignment { leader, .. }, incident)) in
+        truncate_all(&manager.replicas, &truncations).into_iter().zip(truncated)
+    {
+        match result {
+            Ok(()) => leader.on_truncated(incident),
+            Err(error) => leader.retry(error.into()),
+        }
+    }
+    aligned.iter().for_each(|one| one.leader.state.borrow_mut().is_verified = true);
+    aligned
+}
+
+struct Alignment<'a> {
+    channel: &'a Channel,
+    assignment: &'a Assignment,
+}
+
+impl Alignment<'_> {
+    async fn find_repair(&self) -> Result<Option<Repair>, Problem> {
+        let leader = &self.assignment.leader;
+        let (log, source_start) = (leader.partition.mirrored_log(leader.epoch)?, self.source_log_start().await?);
+        let (end, restart) = (log.log_end, TruncationTarget::Restart(source_start));
+        let last_epoch = log.epochs.epoch_for_offset(end.plus(-1));
+        leader.state.borrow_mut().last_epoch = last_epoch.unwrap_or(LeaderEpoch(0));
+        if end < source_start {
+            let incident =
+                format!("skipped offsets {end} to {}, which the source had already deleted", source_start.plus(-1));
+            return Ok(Some((restart, (end > Offset::ZERO).then_some(incident))));
+        }
+        if log.epochs.latest().is_none() || end == Offset::ZERO {
+            return Ok((end != source_start).then_some((restart, None)));
+        }
+        let Some(common_end) = self.find_divergence(&log, source_start).await? else { return Ok(None) };
+        let incident =
+            Some(format!("removed offsets {common_end} to {}, which the source does not have", end.plus(-1)));
+        if common_end <= source_start.max(log.log_start) {
+            return Ok(Some((restart, incident)));
+        }
+        if common_end <= log.local_start {
+            return Err(mismatch(&format!("from offset {common_end}, which is already in tiered storage")));
+        }
+        Ok(Some((TruncationTarget::Divergence(LeaderEpoch::NONE, common_end), incident)))
+    }
+
+    /// Returns the offset from which the local records are not the source's, if there is one.
+    async fn find_divergence(&self, log: &MirroredLog, source_start: Offset) -> Result<Option<Offset>, Problem> {
+        let Assignment { leader, source } = self.assignment;
+        let is_same_topic = source.topic_id == leader.link.source_topic_id && source.topic_id != Uuid::ZERO;
+        let by_epochs = self.common_end_by_epochs(log).await?;
+        if by_epochs == Some(log.log_end) && is_same_topic && leader.state.borrow().is_verified {
+            return Ok(None);
+        }
+        let common_end = by_epochs.filter(|offset| *offset < log.log_end);
+        match (self.compare_before(log, log.log_end, source_start).await?, common_end) {
+            (Comparison::Same, _) | (Comparison::Unknown, None) => Ok(None),
+            (Comparison::Uncommitted, None) => Err("the source's high watermark is below the mirrored records".into()),
+            (Comparison::Different, None) => Err(mismatch(&format!("at offset {}", log.log_end.plus(-1)))),
+            (_, Some(offset)) => match self.compare_before(log, offset, source_start).await? {
+                Comparison::Same => Ok(Some(offset)),
+                Comparison::Unknown if is_same_topic => Ok(Some(offset)),
+                Comparison::Uncommitted => Err("the source's high watermark is below the mirrored records".into()),
+                Comparison::Unknown | Comparison::Different => Err(mismatch(&format!("at or before offset {offset}"))),
+            },
+        }
+    }
+
+    /// Returns the end of the last leader epoch that both logs have, or `None` if the source cannot say.
+    async fn common_end_by_epochs(&self, log: &MirroredLog) -> Result<Option<Offset>, Problem> {
+        let mut bound = self.assignment.source.epoch;
+        if bound.0 < 0 {
+            return Ok(None);
+        }
+        let entries = log.epochs.entries();
+        for (at, entry) in entries.iter().enumerate().rev() {
+            if entry.epoch > bound {
+                continue;
+            }
+            let Some((epoch, source_end)) = self.source_epoch_end(entry.epoch).await? else { return Ok(None) };
+            if epoch >= entry.epoch {
+                return Ok(Some(source_end.min(entries.get(at + 1).map_or(log.log_end, |next| next.start))));
+            }
+            bound = epoch;
+        }
+        Ok(Some(log.log_start.min(log.log_end.plus(-1))))
+    }
+
+    async fn source_epoch_end(&self, epoch: LeaderEpoch) -> Result<Option<(LeaderEpoch, Offset)>, Problem> {
+        let tp = &self.assignment.leader.partition.tp;
+        let partition = OffsetForLeaderPartition {
+            partition: tp.partition.0,
+            current_leader_epoch: self.assignment.source.epoch.0,
+            leader_epoch: epoch.0,
+            ..OffsetForLeaderPartition::default()
+        };
+        let topic =
+            OffsetForLeaderTopic { topic: (*tp.topic).into(), partitions: vec![partition], ..Default::default() };
+        let request = OffsetForLeaderEpochRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
+        let Ok(version) = self.channel.negotiate_version::<OffsetForLeaderEpochRequest<'_>>(0..=i16::MAX) else {
+            return Ok(None);
+        };
+        let frame = self.channel.send(&request, version).await?;
+        let found = frame.decode()?.topics.pop().and_then(|mut topic| topic.partitions.pop()).ok_or(EMPTY_RESPONSE)?;
+        // Before Kafka 2.3, this request needs the ClusterAction permission.
+        if found.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
+            return Ok(None);
+        }
+        check_code("OffsetForLeaderEpoch", found.error_code)?;
+        Ok((found.leader_epoch >= 0 && found.end_offset >= 0)
+            .then_some((LeaderEpoch(found.leader_epoch), Offset(found.end_offset))))
+    }
+
+    async fn source_log_start(&self) -> Result<Offset, Problem> {
+        let tp = &self.assignment.leader.partition.tp;
+        let topics = [(&*tp.topic, vec![(tp.partition.0, self.assignment.source.epoch.0)])].into();
+        let frame = send(self.channel, &list_offsets_request(&topics, OffsetKind::LogStart)).await?;
+        let found = frame.decode()?.topics.pop().and_then(|mut topic| topic.partitions.pop()).ok_or(EMPTY_RESPONSE)?;
+        check_code("ListOffsets", found.error_code)?;
+        Ok((0..MAX_OFFSET)
+            .contains(&found.offset)
+            .then_some(Offset(found.offset))
+            .ok_or("the source has no log start offset")?)
+    }
+
+    /// Compares the batches that contain the offset before `end`.
+    async fn compare_before(
+        &self,
+        log: &MirroredLog,
+        end: Offset,
+        source_start: Offset,
+    ) -> Result<Comparison, Problem> {
+        let (offset, partition) = (end.plus(-1), &self.assignment.leader.partition);
+        if offset < source_start {
+            return Ok(Comparison::Unknown);
+        }
+        let mut topic = fetch_topic(self.assignment);
+        topic.partitions.push(fetch_partition(self.assignment, offset, 1));
+        // The wait gives the source time to read from tiered storage.
+        let request =
+            FetchRequest { max_wait_ms: 500, min_bytes: 1, max_bytes: 1, topics: vec![topic], ..Default::default() };
+        let frame = self
+            .channel
+            .send(&request, fetch_version(self.channel, self.assignment.source.topic_id != Uuid::ZERO)?)
+            .await?;
+        let mut response = frame.decode()?;
+        check_code("Fetch", response.error_code)?;
+        let data = response.responses.pop().and_then(|mut topic| topic.partitions.pop()).ok_or(EMPTY_RESPONSE)?;
+        if data.error_code == ErrorCode::OffsetOutOfRange.code() && self.source_log_start().await? <= offset {
+            return Ok(Comparison::Different);
+        }
+        check_code("Fetch", data.error_code)?;
+        let Some(theirs) = first_batch_from(records_of(&data), offset) else { return Ok(Comparison::Uncommitted) };
+        let ours = if offset < log.local_start {
+            None
+        } else {
+            first_batch_from(&partition.read_internal(offset, 1)?, offset)
+        };
+        let Some(ours) = ours.filter(|ours| ours.base_offset.max(theirs.base_offset) <= offset) else {
+            return Ok(Comparison::Unknown);
+        };
+        let identity = |one: &BatchHeader| (one.base_offset, one.last_offset_delta, one.producer_id, one.base_sequence);
+        Ok(if identity(&ours) != identity(&theirs) || theirs.leader_epoch > ours.leader_epoch {
+            Comparison::Different
+        } else if ours.crc == theirs.crc {
+            Comparison::Same
+        } else if (ours.record_count, ours.attributes) != (theirs.record_count, theirs.attributes)
+            || ours.has_delete_horizon()
+            || ours.record_count <= ours.last_offset_delta
+        {
+            Comparison::Unknown
+        } else {
+            Comparison::Different
+        })
+    }
+}
+
+const EMPTY_RESPONSE: &str = "the source's response does not include the partition";
+
+fn first_batch_from(bytes: &[u8], offset: Offset) -> Option<BatchHeader> {
+    let headers = Batches::new(bytes).map_while(Result::ok).map(|batch| batch.header);
+    headers.take_while(is_in_range).find(|header| header.last_offset() >= offset)
+}
+
+fn mismatch(location: &str) -> Problem {
+    Problem::Failure(format!(
+        "the source's records differ from the mirrored ones {location}; the source has lost data or recreated the \
+         topic. Delete the topic on this cluster to mirror it again"
+    ))
+}

@@ -1,0 +1,82 @@
+//! The cutover of a partition: rolls it back to the recovery point, and ends its open transactions.
+//!
+//! Each step depends only on the log and the directive, so a new leader can repeat or continue it.
+
+use super::leader::{MirrorLeader, Problem};
+use crate::MirrorManager;
+use partition::truncation::{Truncation, TruncationTarget, truncate_all};
+use protocol::messages::sync_mirror_replicas_request::{MirrorCutover, MirrorReplicaDirective};
+use record::Batches;
+use std::rc::Rc;
+use types::{LeaderEpoch, Offset, Timestamp};
+
+const SCAN_CHUNK_BYTES: usize = 1 << 20;
+
+/// Takes the next step in each partition.
+pub(super) async fn advance(manager: &MirrorManager, partitions: &[(Rc<MirrorLeader>, &MirrorReplicaDirective)]) {
+    let (mut truncations, mut truncated) = (Vec::new(), Vec::new());
+    for (leader, directive) in partitions {
+        // A reserved topic has no records from the source.
+        leader.state.borrow_mut().is_cut_over |= leader.link.is_reserved;
+        let is_due = !leader.state.borrow().is_cut_over && !leader.was_truncated();
+        let Some(cutover) = directive.cutover.as_ref().filter(|_| is_due) else { continue };
+        let ended = match find_truncation(leader, Offset(directive.rollback_offset), cutover).await {
+            Ok(Some(offset)) => {
+                let target = TruncationTarget::Divergence(LeaderEpoch::NONE, offset);
+                truncations.push(Truncation {
+                    partition: leader.partition.clone(),
+                    leader_epoch: leader.epoch,
+                    target,
+                });
+                truncated
+                    .push((leader, format!("rolled back offsets {offset} to {}", leader.partition.log_end().plus(-1))));
+                continue;
+            }
+            Ok(None) => leader
+                .partition
+                .end_mirrored_transactions(leader.epoch, &cutover.commits, Timestamp(manager.now()))
+                .map_err(Problem::from),
+            Err(problem) => Err(problem),
+        };
+        let mut state = leader.state.borrow_mut();
+        (state.is_cut_over, state.problem) = (ended.is_ok(), ended.err());
+    }
+    for (result, (leader, incident)) in truncate_all(&manager.replicas, &truncations).into_iter().zip(truncated) {
+        match result {
+            Ok(()) => leader.on_truncated(Some(incident)),
+            Err(error) => leader.state.borrow_mut().problem = Some(error.into()),
+        }
+    }
+}
+
+/// Returns the offset of the source's first commit marker at or after `from`. Earlier records can stay, because they
+/// are not transactional or their transaction is about to be ended.
+async fn find_truncation(
+    leader: &MirrorLeader,
+    from: Offset,
+    cutover: &MirrorCutover,
+) -> Result<Option<Offset>, Problem> {
+    let log = leader.partition.mirrored_log(leader.epoch)?;
+    if !cutover.roll_back || !(cutover.has_transactions || log.has_transactions) {
+        return Ok(None);
+    }
+    let mut next = from.max(log.local_start);
+    while next < log.log_end {
+        let (bytes, before) = (leader.partition.read_internal(next, SCAN_CHUNK_BYTES)?, next);
+        for batch in Batches::new(&bytes).map_while(Result::ok) {
+            let is_from_source = leader.epoch.is_past_cluster_gap(batch.header.leader_epoch);
+            if is_from_source && batch.transaction_marker().is_some_and(|(_, commits)| commits) {
+                return Ok(Some(batch.header.base_offset));
+            }
+            next = batch.header.next_offset();
+        }
+        if bytes.is_empty() {
+            break;
+        }
+        if next <= before {
+            return Err(format!("the batch at offset {next} is corrupt").into());
+        }
+        tokio::task::yield_now().await;
+    }
+    Ok(None)
+}

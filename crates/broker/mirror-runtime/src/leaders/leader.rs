@@ -1,0 +1,408 @@
+//! One mirrored partition, for as long as this node leads it in one leader epoch.
+//!
+//! Transitions:
+//!
+//! - `Unassigned` to `Assigned`: routing has found the source's leader.
+//! - `Assigned` to `Unassigned`: an error, a new leader at the source, or a pause.
+//! - Any phase to `AwaitingEpoch`: the log was truncated, or the source's epochs have come too close to the local one.
+//!   The new epoch replaces this value, and makes followers and consumers check for truncation (KIP-320).
+
+use crate::cluster::MirrorError;
+use metadata::MirrorLink;
+use mirror_coordinator::TransactionTracker;
+use partition::partition::Partition;
+use protocol::messages::sync_mirror_replicas_request::MirrorReplicaDirective;
+use protocol::messages::sync_mirror_replicas_response::MirrorLeaderStatus;
+use protocol::mirror::{MirrorPartitionState, MirrorState};
+use record::{BatchError, BatchHeader, Batches};
+use std::borrow::Cow;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use tokio::time::{Duration, Instant};
+use types::{ErrorCode, LeaderEpoch, Offset, Timestamp, Uuid};
+
+const INITIAL_BACKOFF: Duration = Duration::from_millis(25);
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
+/// The time between two attempts of a failed partition, in case the cause was removed at the source.
+const FAILURE_BACKOFF: Duration = Duration::from_secs(30);
+/// The position of the leader epoch in a batch. The CRC does not cover it.
+const LEADER_EPOCH_FIELD: std::ops::Range<usize> = 12..16;
+/// The highest offset that is accepted from a source, so that offset arithmetic cannot overflow.
+pub(super) const MAX_OFFSET: i64 = 1 << 62;
+
+/// The partitions of one mirror that this node leads, by topic ID and index.
+pub(super) type Leaders = Rc<RefCell<BTreeMap<(Uuid, i32), Rc<MirrorLeader>>>>;
+
+/// The reason why a partition is not making progress.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Problem {
+    /// The problem is expected to end by itself.
+    Temporary(String),
+    /// Continuing would damage the local log.
+    Failure(String),
+}
+
+impl<E: Into<MirrorError>> From<E> for Problem {
+    fn from(error: E) -> Self {
+        Problem::Temporary(error.into().to_string())
+    }
+}
+
+/// The leader of a partition at the source.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct SourceLeader {
+    pub(super) address: String,
+    pub(super) epoch: LeaderEpoch,
+    pub(super) topic_id: Uuid,
+}
+
+enum Phase {
+    Unassigned {
+        retry_at: Instant,
+    },
+    Assigned(Rc<SourceLeader>),
+    /// The value is the source epoch that the new leader epoch must make room for, or -1 after a truncation.
+    AwaitingEpoch(LeaderEpoch),
+}
+
+pub(super) struct MirrorLeader {
+    pub(super) partition: Arc<Partition>,
+    pub(super) epoch: LeaderEpoch,
+    pub(super) link: MirrorLink,
+    pub(super) state: RefCell<LeaderState>,
+}
+
+pub(super) struct LeaderState {
+    phase: Phase,
+    backoff: Duration,
+    pub(super) problem: Option<Problem>,
+    last_incident: String,
+    /// Whether alignment has found the log to be a prefix of the source's.
+    pub(super) is_verified: bool,
+    /// Whether the cutover has ended all transactions.
+    pub(super) is_cut_over: bool,
+    /// The leader epoch of the last batch.
+    pub(super) last_epoch: LeaderEpoch,
+    source_end: i64,
+    last_timestamp: i64,
+    /// The coordinator's last report of when the partition was caught up; -1 for never.
+    caught_up_time: Option<i64>,
+    /// The last time at which records were appended to an empty log.
+    copy_start_time: i64,
+    transactions: TransactionTracker,
+}
+
+/// A task's permission to align or fetch a partition. Check [`Assignment::is_current`] after each `await`.
+pub(super) struct Assignment {
+    pub(super) leader: Rc<MirrorLeader>,
+    pub(super) source: Rc<SourceLeader>,
+}
+
+impl Assignment {
+    pub(super) fn is_current(&self) -> bool {
+        self.leader.source().is_some_and(|current| Rc::ptr_eq(&current, &self.source))
+    }
+
+    /// Sends the partition back to routing, unless it has been assigned again.
+    pub(super) fn retry(&self, problem: Problem) {
+        if self.is_current() {
+            self.leader.retry(problem);
+        }
+    }
+}
+
+impl MirrorLeader {
+    /// Creates the state for a new leader epoch, and ends the assignment of the `previous` one.
+    pub(super) fn new(
+        partition: Arc<Partition>,
+        epoch: LeaderEpoch,
+        link: MirrorLink,
+        previous: Option<&MirrorLeader>,
+    ) -> Self {
+        previous.into_iter().for_each(MirrorLeader::unassign);
+        let state = LeaderState {
+            phase: Phase::Unassigned { retry_at: Instant::now() },
+            backoff: INITIAL_BACKOFF,
+            problem: Some("connecting to the source".into()),
+            last_incident: previous.map(|previous| previous.state.borrow().last_incident.clone()).unwrap_or_default(),
+            is_verified: false,
+            is_cut_over: false,
+            last_epoch: LeaderEpoch(0),
+            source_end: -1,
+            last_timestamp: -1,
+            caught_up_time: None,
+            copy_start_time: 0,
+            transactions: TransactionTracker::new(partition.log_end().0, partition.open_transactions()),
+        };
+        Self { partition, epoch, link, state: RefCell::new(state) }
+    }
+
+    pub(super) fn needs_routing(&self, now: Instant) -> bool {
+        !self.link.is_reserved && matches!(self.state.borrow().phase, Phase::Unassigned { retry_at } if retry_at <= now)
+    }
+
+    pub(super) fn source(&self) -> Option<Rc<SourceLeader>> {
+        if let Phase::Assigned(source) = &self.state.borrow().phase { Some(Rc::clone(source)) } else { None }
+    }
+
+    pub(super) fn awaited_epoch(&self) -> Option<LeaderEpoch> {
+        if let Phase::AwaitingEpoch(epoch) = self.state.borrow().phase { Some(epoch) } else { None }
+    }
+
+    pub(super) fn assign(self: &Rc<Self>, source: SourceLeader) -> Assignment {
+        let source = Rc::new(source);
+        self.state.borrow_mut().phase = Phase::Assigned(Rc::clone(&source));
+        Assignment { leader: Rc::clone(self), source }
+    }
+
+    pub(super) fn unassign(&self) {
+        if self.awaited_epoch().is_none() {
+            let mut state = self.state.borrow_mut();
+            state.phase = Phase::Unassigned { retry_at: Instant::now() };
+            state.problem.get_or_insert_with(|| "connecting to the source".into());
+        }
+    }
+
+    /// Records that the log was truncated. `incident` describes the records that this lost or skipped.
+    pub(super) fn on_truncated(&self, incident: Option<String>) {
+        if let Some(incident) = incident {
+            tracing::warn!(partition = %self.partition.tp, "mirror {incident}");
+            self.state.borrow_mut().last_incident = incident;
+        }
+        self.await_epoch(LeaderEpoch::NONE);
+    }
+
+    pub(super) fn was_truncated(&self) -> bool {
+        self.awaited_epoch() == Some(LeaderEpoch::NONE)
+    }
+
+    fn await_epoch(&self, source_epoch: LeaderEpoch) {
+        let mut state = self.state.borrow_mut();
+        (state.phase, state.is_verified) = (Phase::AwaitingEpoch(source_epoch), false);
+        state.problem = Some("waiting for a new leader epoch".into());
+    }
+
+    /// Routes the partition again after a backoff. A failure stays visible until a fetch succeeds.
+    pub(super) fn retry(&self, problem: Problem) {
+        let (mut state, partition) = (self.state.borrow_mut(), &self.partition.tp);
+        let (is_failure, is_new) = (matches!(problem, Problem::Failure(_)), state.problem.as_ref() != Some(&problem));
+        state.phase =
+            Phase::Unassigned { retry_at: Instant::now() + if is_failure { FAILURE_BACKOFF } else { state.backoff } };
+        state.backoff = MAX_BACKOFF.min(state.backoff * 2);
+        state.is_verified &= !is_failure;
+        match &problem {
+            Problem::Failure(reason) if is_new => tracing::error!(%partition, reason, "stopped mirroring a partition"),
+            Problem::Temporary(reason) if is_new => {
+                tracing::debug!(%partition, reason, "mirror fetch failed; retrying")
+            }
+            Problem::Failure(_) | Problem::Temporary(_) => {}
+        }
+        if is_failure || !matches!(state.problem, Some(Problem::Failure(_))) {
+            state.problem = Some(problem);
+        }
+    }
+
+    /// Applies the coordinator's directive, and returns the status unless the partition cannot be served.
+    pub(super) fn sync(
+        &self,
+        mirror: MirrorState,
+        directive: &MirrorReplicaDirective,
+    ) -> Option<MirrorLeaderStatus<'static>> {
+        let (log, mut state) = (self.partition.mirrored_log(self.epoch).ok()?, self.state.borrow_mut());
+        state.caught_up_time = Some(directive.caught_up_time);
+        state.transactions.forget_before(directive.transactions_from);
+        if state.is_verified {
+            self.partition.follow_source_log_start(self.epoch, Offset(directive.log_start_offset));
+        }
+        let (partition_state, reason) = match &state.problem {
+            _ if state.is_cut_over && log.is_fully_replicated => (MirrorPartitionState::Stopped, ""),
+            _ if state.is_cut_over => (MirrorPartitionState::Waiting, "waiting for enough replicas to be in sync"),
+            _ if mirror == MirrorState::FailingOver => (MirrorPartitionState::Paused, ""),
+            Some(Problem::Failure(reason)) => (MirrorPartitionState::Failed, &**reason),
+            _ if mirror == MirrorState::Paused => (MirrorPartitionState::Paused, ""),
+            Some(Problem::Temporary(reason)) => (MirrorPartitionState::Waiting, &**reason),
+            None => (MirrorPartitionState::Mirroring, ""),
+        };
+        Some(MirrorLeaderStatus {
+            topic_id: directive.topic_id,
+            partition_index: directive.partition_index,
+            leader_epoch: self.epoch.0,
+            state: partition_state.name().into(),
+            reason: reason.to_owned().into(),
+            last_incident: state.last_incident.clone().into(),
+            is_verified: state.is_verified,
+            log_start_offset: log.log_start.0,
+            log_end_offset: log.log_end.0,
+            mirrored_end_offset: log.mirrored_end.0,
+            source_end_offset: state.source_end,
+            last_timestamp: state.last_timestamp,
+            has_transactions: log.has_transactions,
+            transactions_from: state.transactions.start(),
+            transactions: state.transactions.fragments().cloned().collect(),
+            ..MirrorLeaderStatus::default()
+        })
+    }
+
+    /// Appends the batches that the source returned for `fetch_offset`, and returns the new log end offset.
+    pub(super) fn append(
+        &self,
+        fetch_offset: Offset,
+        bytes: &[u8],
+        source_end: i64,
+        now: Timestamp,
+    ) -> Result<Offset, Problem> {
+        let checked = check_batches(bytes, fetch_offset, self.state.borrow().last_epoch)?;
+        if !self.epoch.is_past_cluster_gap(checked.last_epoch) {
+            self.await_epoch(checked.last_epoch);
+            return Ok(fetch_offset);
+        }
+        let (mut state, mut log_end) = (self.state.borrow_mut(), fetch_offset);
+        state.source_end = source_end;
+        if !checked.bytes.is_empty() {
+            if self.partition.is_empty() {
+                state.copy_start_time = now.0;
+            }
+            if checked.has_gap {
+                self.check_no_missed_tombstones(&state, now)?;
+            }
+            let appended = self.partition.append_mirrored(self.epoch, &checked.bytes, now);
+            log_end = self.partition.log_end();
+            let batches = Batches::new(&checked.bytes).map_while(Result::ok);
+            for batch in batches.take_while(|batch| log_end > fetch_offset && batch.header.base_offset < log_end) {
+                let traffic = &self.partition.topic_traffic_stats;
+                traffic.produced_batches.add(1);
+                traffic.produced_bytes.add(batch.header.size as u64);
+                traffic.produced_records.add(batch.header.record_count.unsigned_abs().into());
+                state.transactions.on_batch(&batch);
+                (state.last_epoch, state.last_timestamp) = (batch.header.leader_epoch, batch.header.max_timestamp.0);
+            }
+            appended.map_err(|error| match error.code == ErrorCode::CorruptMessage {
+                true => Problem::Failure(error.message.into_owned()),
+                false => error.into(),
+            })?;
+        }
+        // An empty response for a partition that is behind only means that other partitions filled it.
+        if log_end > fetch_offset || log_end.0 >= source_end || !matches!(state.problem, Some(Problem::Failure(_))) {
+            (state.problem, state.backoff) = (None, INITIAL_BACKOFF);
+        }
+        Ok(log_end)
+    }
+
+    /// Fails if compaction at the source may have removed a tombstone or transaction marker for records in this log.
+    fn check_no_missed_tombstones(&self, state: &LeaderState, now: Timestamp) -> Result<(), Problem> {
+        let config = self.partition.configs().0;
+        if !config.is_compacted {
+            return Ok(());
+        }
+        let caught_up_time = state.caught_up_time.ok_or("waiting for the mirror coordinator")?;
+        if caught_up_time < state.copy_start_time || now.0.saturating_sub(caught_up_time) <= config.delete_retention_ms
+        {
+            return Ok(());
+        }
+        Err(Problem::Failure(format!(
+            "the mirror fell behind by more than delete.retention.ms ({} ms), and the source has compacted the missing \
+             records, so deleted keys could remain here. Delete the topic on this cluster to mirror it again",
+            config.delete_retention_ms
+        )))
+    }
+}
+
+/// The complete batches of a fetch response.
+struct CheckedBatches<'a> {
+    bytes: Cow<'a, [u8]>,
+    last_epoch: LeaderEpoch,
+    /// Whether compaction has removed any record.
+    has_gap: bool,
+}
+
+/// Parses fetched batches. A batch without a usable leader epoch, which Apache Kafka never writes, gets that of its
+/// predecessor, because local replication depends on the epochs.
+fn check_batches(bytes: &[u8], fetch_offset: Offset, last_epoch: LeaderEpoch) -> Result<CheckedBatches<'_>, Problem> {
+    let (mut start, mut end, mut next) = (0, 0, fetch_offset);
+    let (mut last_epoch, mut has_gap, mut replaced_epochs) = (last_epoch, false, Vec::new());
+    for batch in Batches::new(bytes) {
+        let header = match batch.map(|batch| batch.header) {
+            Ok(header) if is_in_range(&header) => header,
+            Err(BatchError::Truncated { .. }) => break,
+            _ if end > start => break,
+            invalid => return Err(invalid_batch(next, invalid.err())),
+        };
+        // Some Kafka-compatible brokers return batches from before the fetch offset, which consumers skip.
+        if start == end && header.last_offset() < fetch_offset {
+            (start, end) = (end + header.size, end + header.size);
+            continue;
+        }
+        if header.leader_epoch < last_epoch {
+            replaced_epochs.push((end - start, last_epoch));
+        }
+        has_gap |= header.base_offset > next || header.record_count <= header.last_offset_delta;
+        (end, next, last_epoch) = (end + header.size, header.next_offset(), last_epoch.max(header.leader_epoch));
+    }
+    let mut bytes = Cow::Borrowed(&bytes[start..end]);
+    for (position, epoch) in replaced_epochs {
+        bytes.to_mut()[position..][LEADER_EPOCH_FIELD].copy_from_slice(&epoch.0.to_be_bytes());
+    }
+    Ok(CheckedBatches { bytes, last_epoch, has_gap })
+}
+
+pub(super) fn is_in_range(header: &BatchHeader) -> bool {
+    (0..MAX_OFFSET).contains(&header.base_offset.0) && header.last_offset_delta >= 0
+}
+
+fn invalid_batch(offset: Offset, error: Option<BatchError>) -> Problem {
+    Problem::Failure(match error {
+        Some(BatchError::UnsupportedMagic(magic @ 0..2)) => format!(
+            "the source stores offset {offset} in message format v{magic}, from before Kafka 0.11. Mirroring continues \
+             once the source has deleted those records"
+        ),
+        Some(error) => format!("the source sent an invalid batch at offset {offset}: {error}"),
+        None => format!("the source sent a batch with invalid offsets at offset {offset}"),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Problem, check_batches};
+    use record::{BatchBuilder, BatchOptions, Batches, NewRecord};
+    use std::borrow::Cow;
+    use types::{LeaderEpoch, Offset};
+
+    fn batches(offsets_and_epochs: &[(i64, i32)]) -> Vec<u8> {
+        let batch = |(offset, epoch): &(i64, i32)| {
+            let mut builder = BatchBuilder::new(BatchOptions::default());
+            builder.append(&NewRecord::default());
+            let bytes = builder.build();
+            [&offset.to_be_bytes(), &bytes[8..12], &epoch.to_be_bytes(), &bytes[16..]].concat()
+        };
+        offsets_and_epochs.iter().flat_map(batch).collect()
+    }
+
+    #[test]
+    fn earlier_and_partial_batches_are_dropped_without_copying() {
+        let bytes = batches(&[(4, 1), (5, 1), (6, 3), (9, 3)]);
+        let checked = check_batches(&bytes[..bytes.len() - 1], Offset(5), LeaderEpoch(1)).unwrap();
+        assert!(matches!(checked.bytes, Cow::Borrowed(kept) if kept == batches(&[(5, 1), (6, 3)])));
+        assert_eq!((checked.last_epoch, checked.has_gap), (LeaderEpoch(3), false));
+        assert!(check_batches(&bytes, Offset(5), LeaderEpoch(1)).unwrap().has_gap);
+    }
+
+    #[test]
+    fn missing_epochs_are_replaced() {
+        let bytes = batches(&[(0, -1), (1, 2), (2, -1)]);
+        let checked = check_batches(&bytes, Offset(0), LeaderEpoch(0)).unwrap();
+        assert_eq!(checked.bytes, batches(&[(0, 0), (1, 2), (2, 2)]));
+        Batches::new(&checked.bytes).for_each(|batch| batch.unwrap().verify_crc().unwrap());
+    }
+
+    #[test]
+    fn old_formats_and_impossible_offsets_stop_the_partition() {
+        let mut old = batches(&[(0, 0)]);
+        old[16] = 1;
+        for (bytes, expected) in [(old, "message format v1"), (batches(&[(i64::MAX, 0)]), "invalid offsets")] {
+            let problem = check_batches(&bytes, Offset(0), LeaderEpoch(0)).err();
+            assert!(matches!(&problem, Some(Problem::Failure(reason)) if reason.contains(expected)), "{problem:?}");
+        }
+    }
+}

@@ -1,0 +1,176 @@
+//! Cluster mirroring: copies another cluster's topics with their offsets (`docs/rfcs/0004-mirroring.md`).
+//!
+//! Every broker runs two tasks, each on its own thread:
+//!
+//! - [`MirrorManager::run_leaders`] fetches the mirrored partitions that the broker leads.
+//! - [`MirrorManager::run_coordinator`] is idle unless the broker leads `__thalweg_mirrors`. It then copies topics,
+//!   configs, ACLs and group offsets, maintains the recovery point, and drives cutovers.
+
+mod cluster;
+mod coordinator;
+mod leaders;
+
+use client::{ChannelOptions, ClientSecurity};
+use cluster::{Cluster, MirrorError};
+use config::MirrorConfig;
+use coordinator::PublishedProgress;
+use leaders::SyncRequest;
+use metadata::{MIRROR_STATE_TOPIC, Mirror};
+use network::PeerTransport;
+use parking_lot::Mutex;
+use partition::ReplicaManager;
+use protocol::messages::describe_mirrors_response::{DescribedMirror, DescribedMirrorSetting};
+use protocol::messages::sync_mirror_replicas_request::SyncMirrorReplicasRequest;
+use protocol::messages::sync_mirror_replicas_response::SyncMirrorReplicasResponse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Duration;
+use types::{ApiError, ErrorCode, NodeId, Uuid};
+
+/// How often the tasks check the metadata and their retry times.
+const TICK: Duration = Duration::from_millis(50);
+/// The timeout of requests to the nodes of this cluster.
+const LOCAL_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_QUEUED_SYNC_REQUESTS: usize = 256;
+
+/// The mirroring state of one node.
+pub struct MirrorManager {
+    replicas: Arc<ReplicaManager>,
+    /// In-memory transport used by the simulator. `None` in production.
+    transport: Option<Arc<dyn PeerTransport>>,
+    sync_requests: mpsc::Sender<SyncRequest>,
+    sync_receiver: Mutex<Option<mpsc::Receiver<SyncRequest>>>,
+    /// The progress of each mirror, while this node is the coordinator.
+    progress: Mutex<BTreeMap<Uuid, Arc<PublishedProgress>>>,
+}
+
+impl MirrorManager {
+    /// Creates the state of a node whose tasks have not started.
+    pub fn new(replicas: Arc<ReplicaManager>, transport: Option<Arc<dyn PeerTransport>>) -> Arc<Self> {
+        let (sync_requests, receiver) = mpsc::channel(MAX_QUEUED_SYNC_REQUESTS);
+        let sync_receiver = Mutex::new(Some(receiver));
+        Arc::new(Self { replicas, transport, sync_requests, sync_receiver, progress: Mutex::default() })
+    }
+
+    /// Returns whether the node is a broker of a cluster that has a mirror, and so needs the two tasks.
+    pub fn is_needed(&self) -> bool {
+        let context = &self.replicas.context;
+        context.config.roles.broker && context.quorum.borrow_image().mirrors().next().is_some()
+    }
+
+    /// Fetches the mirrored partitions that this node leads, until the future is dropped. Needs a `LocalSet`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if it is called twice.
+    pub async fn run_leaders(self: Arc<Self>) {
+        let requests = self.sync_receiver.lock().take().expect("the task is started once");
+        leaders::run(self, requests).await;
+    }
+
+    /// Coordinates all mirrors whenever this node is their coordinator, until the future is dropped. Needs a `LocalSet`.
+    /// `bootstrap` and `security` connect to the inter-broker listener of this cluster.
+    pub async fn run_coordinator(self: Arc<Self>, bootstrap: String, security: Option<Arc<ClientSecurity>>) {
+        let options = self.channel_options(security, LOCAL_TIMEOUT);
+        coordinator::run(self, bootstrap, options).await;
+    }
+
+    /// Connects to a source, and returns its cluster ID.
+    ///
+    /// # Errors
+    ///
+    /// Returns INVALID_CONFIG if a secret cannot be resolved, or the source is unreachable or rejects the credentials.
+    pub async fn check_source(&self, config: &MirrorConfig) -> Result<String, ApiError> {
+        let source = self.connect_to_source(config, None).await;
+        source.map(|source| source.id()).map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))
+    }
+
+    /// Returns the mirror coordinator, or [`NodeId::NONE`].
+    pub fn coordinator_id(&self) -> NodeId {
+        self.replicas.context.partition_leader(Uuid::ZERO, MIRROR_STATE_TOPIC, 0).map_or(NodeId::NONE, |(node, _)| node)
+    }
+
+    /// Describes a mirror without its secrets. Only the coordinator includes the progress.
+    pub fn describe(&self, mirror: Mirror) -> DescribedMirror<'static> {
+        let setting = |(name, value): (String, String)| DescribedMirrorSetting {
+            value: (!config::is_secret_mirror_setting(&name)).then(|| value.into()),
+            name: name.into(),
+            ..DescribedMirrorSetting::default()
+        };
+        let published = self.progress.lock().get(&mirror.id).cloned();
+        DescribedMirror {
+            name: mirror.name.into(),
+            state: mirror.state.name().into(),
+            source_cluster_id: mirror.source_cluster_id.into(),
+            settings: mirror.settings.into_iter().map(setting).collect(),
+            progress: published.map(|published| published.at(self.now())),
+            ..DescribedMirror::default()
+        }
+    }
+
+    /// Handles SyncMirrorReplicas on the thread that fetches.
+    ///
+    /// # Errors
+    ///
+    /// Returns BROKER_NOT_AVAILABLE if that thread is not running or is overloaded.
+    pub async fn sync_replicas(
+        &self,
+        request: SyncMirrorReplicasRequest,
+    ) -> Result<SyncMirrorReplicasResponse<'static>, ApiError> {
+        let unavailable = || ApiError::new(ErrorCode::BrokerNotAvailable, "the mirror fetchers are not ready");
+        let (sender, response) = oneshot::channel();
+        if self.sync_receiver.lock().is_some() || self.sync_requests.try_send((request, sender)).is_err() {
+            return Err(unavailable());
+        }
+        Ok(SyncMirrorReplicasResponse { leaders: response.await.map_err(|_| unavailable())?, ..Default::default() })
+    }
+
+    /// Connects to a source. Secrets are resolved again for each attempt, so rotating one needs no restart.
+    async fn connect_to_source(&self, config: &MirrorConfig, cluster_id: Option<&str>) -> Result<Cluster, MirrorError> {
+        Cluster::connect(&config.bootstrap_servers, self.source_options(config)?, cluster_id).await
+    }
+
+    fn source_options(&self, config: &MirrorConfig) -> Result<ChannelOptions, MirrorError> {
+        let mut properties = self.replicas.context.config.config_providers.clone();
+        config.security.iter().for_each(|(name, value)| properties.set(name, value));
+        let on_broker = |reason: String| format!("broker {}: {reason}", self.replicas.context.node_id);
+        let resolved = network::resolve_placeholders(&properties).map_err(|error| on_broker(error.to_string()))?;
+        let security = ClientSecurity::read(&|name| resolved.get(name).map(str::to_owned));
+        Ok(self.channel_options(security.map_err(|error| on_broker(error.to_string()))?, config.request_timeout))
+    }
+
+    fn channel_options(&self, security: Option<Arc<ClientSecurity>>, timeout: Duration) -> ChannelOptions {
+        ChannelOptions {
+            client_id: format!("thalweg-mirror-{}", self.replicas.context.node_id),
+            connect_timeout: timeout,
+            request_timeout: timeout,
+            response_bytes_max: cluster::MAX_RESPONSE_BYTES,
+            security,
+            peer_transport: self.transport.clone(),
+            ..ChannelOptions::default()
+        }
+    }
+
+    fn now(&self) -> i64 {
+        self.replicas.context.clock.wall_time().0
+    }
+
+    /// Spawns a task on the current thread. A panic in it halts the node.
+    fn spawn(&self, task: impl Future<Output = ()> + 'static) -> tokio::task::JoinHandle<()> {
+        let context = Arc::clone(&self.replicas.context);
+        tokio::task::spawn_local(async move {
+            let _panic_guard = context.halt.panic_guard("a mirroring task");
+            task.await;
+        })
+    }
+}
+
+/// Cancels a task when it is dropped.
+struct TaskGuard(tokio::task::JoinHandle<()>);
+
+impl Drop for TaskGuard {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}

@@ -1,0 +1,190 @@
+//! The leader of a mirrored partition, which appends another cluster's batches as a follower would.
+//!
+//! The batches keep the source's leader epochs, and the log has no entry for the local epoch until the cutover. An
+//! epoch and an offset still identify one record, so the followers detect divergence as usual (KIP-101).
+
+use super::append::{CommitRequester, end_batch, validate_internal_batch};
+use super::follower::append_batches;
+use super::{CommitQueueStatus, LockedPartitionState, Partition, offline_error, wake_all};
+use coordinator_core::{TransactionEnd, TransactionOutcome};
+use log_dirs::DiskWriter;
+use partition_log::{AppendError, LeaderEpochs};
+use protocol::messages::sync_mirror_replicas_response::TransactionFragment;
+use std::sync::Arc;
+use types::{ApiError, ErrorCode, LeaderEpoch, Offset, Timestamp};
+
+/// A snapshot of the log of a mirrored partition's leader.
+#[derive(Clone, Debug)]
+pub struct MirroredLog {
+    /// The first offset that can be read.
+    pub log_start: Offset,
+    /// The first offset that is on local disk.
+    pub local_start: Offset,
+    /// The log end offset.
+    pub log_end: Offset,
+    /// The end of the committed records, not counting the markers that a cutover has appended.
+    pub mirrored_end: Offset,
+    /// The leader epochs of the batches.
+    pub epochs: LeaderEpochs,
+    /// Whether any producer that the log tracks has written a transaction.
+    pub has_transactions: bool,
+    /// Whether all records are committed, and no replica that can be elected has a different log.
+    pub is_fully_replicated: bool,
+}
+
+impl LockedPartitionState {
+    /// Returns the largest epoch that is at most `epoch`, and its end offset. The local epochs of a mirrored partition
+    /// have no records, so they end at the log end offset.
+    pub(super) fn epoch_end(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
+        let (epochs, log_end) = (self.log.epochs(), self.log.log_end());
+        let is_local = self.is_mirrored && (0..=self.replica.leader_and_epoch().1.0).contains(&epoch.0);
+        epochs.end_offset_for(epoch, log_end).or(is_local.then(|| (epochs.latest().unwrap_or(epoch), log_end)))
+    }
+
+    /// Makes the log's epoch history match the replica's role. Only a leader that writes its own records starts an
+    /// epoch; the others learn the epochs from the batches.
+    pub(super) fn update_log_epoch(&mut self) {
+        if self.replica.is_leader() && !self.is_mirrored {
+            self.log.start_epoch(self.replica.leader_and_epoch().1);
+        } else {
+            self.log.remove_empty_epoch();
+        }
+    }
+
+    /// Returns the offset from which a failover may truncate the log. Later records must not replace earlier ones in
+    /// compaction, or move to tiered storage.
+    pub(super) fn rollback_offset(&self) -> Option<Offset> {
+        let reported = self.rare.as_ref().and_then(|rare| rare.rollback_offset);
+        (self.is_mirrored && self.log.producers().has_transactions()).then(|| reported.unwrap_or(Offset::ZERO))
+    }
+
+    pub(super) fn check_is_mirror_leader(&self, epoch: LeaderEpoch) -> Result<(), ApiError> {
+        self.check_can_serve(epoch)?;
+        if !self.is_mirrored {
+            return Err(ApiError::new(ErrorCode::NotLeaderOrFollower, "the partition is no longer mirrored"));
+        }
+        Ok(())
+    }
+}
+
+impl Partition {
+    /// Fails with POLICY_VIOLATION, which clients do not retry, if a mirror keeps the partition read-only.
+    pub(super) fn check_writable(&self, state: &LockedPartitionState) -> Result<(), ApiError> {
+        if !state.is_mirrored {
+            return Ok(());
+        }
+        let (topic, mirror) = (&self.tp.topic, self.config.load().mirror.clone().unwrap_or_default());
+        let reason = format!("topic {topic} is read-only until mirror {mirror} is promoted or fails over");
+        Err(ApiError::new(ErrorCode::PolicyViolation, reason))
+    }
+
+    /// Returns the state of the log.
+    ///
+    /// # Errors
+    /// Fails unless this node leads the mirrored partition in `epoch`.
+    pub fn mirrored_log(&self, epoch: LeaderEpoch) -> Result<MirroredLog, ApiError> {
+        let state = self.lock();
+        state.check_is_mirror_leader(epoch)?;
+        let first_local = state.log.epochs().entries().iter().find(|entry| !epoch.is_past_cluster_gap(entry.epoch));
+        let high_watermark = state.replica.high_watermark();
+        Ok(MirroredLog {
+            log_start: state.log.log_start(),
+            local_start: state.log.local_start(),
+            log_end: state.log.log_end(),
+            mirrored_end: first_local.map_or(high_watermark, |entry| entry.start.min(high_watermark)),
+            epochs: state.log.epochs().clone(),
+            has_transactions: state.log.producers().has_transactions(),
+            is_fully_replicated: state.replica.is_fully_replicated(),
+        })
+    }
+
+    /// Appends batches from the source unchanged, and requests that they be synced to disk. Each batch's leader epoch
+    /// must be at least [`LeaderEpoch::CLUSTER_GAP`] below `epoch`.
+    ///
+    /// # Errors
+    /// Returns the errors of a produce with acks=all. Returns CORRUPT_MESSAGE if a batch is invalid; the batches before
+    /// it are appended.
+    pub fn append_mirrored(self: &Arc<Self>, epoch: LeaderEpoch, bytes: &[u8], now: Timestamp) -> Result<(), ApiError> {
+        self.dir_context.load().disk_space.claim(DiskWriter::Producer, bytes.len())?;
+        let mut state = self.lock();
+        state.check_is_mirror_leader(epoch)?;
+        state.replica.check_min_isr()?;
+        self.request_isr_check(&mut state);
+        let before = state.log.log_end();
+        let appended = append_batches(&mut state.log, now, bytes);
+        if let Err(AppendError::Offline(error)) = &appended {
+            drop(state);
+            self.dir_context.load().committer.report_failure(error);
+            return Err(offline_error(error));
+        }
+        let end = state.log.log_end();
+        self.apply_flush_policy(&mut state, end.0 - before.0);
+        let mut woken = if state.replica.on_appended(end) { state.take_ready_waiters() } else { Vec::new() };
+        woken.extend(state.take_follower_waiters());
+        state.report_append_to_consumers();
+        let enqueue = state.raise_commit_urgency(CommitQueueStatus::Immediate);
+        drop(state);
+        self.enqueue_commit(enqueue);
+        wake_all(woken);
+        appended.map_err(|error| {
+            ApiError::new(
+                ErrorCode::CorruptMessage,
+                format!("the source sent an invalid batch at offset {end}: {error}"),
+            )
+        })
+    }
+
+    /// Deletes the committed records below the source's log start offset, with the next checkpoint.
+    pub fn follow_source_log_start(&self, epoch: LeaderEpoch, start: Offset) {
+        let mut state = self.lock();
+        let start = start.min(state.replica.high_watermark());
+        if state.check_is_mirror_leader(epoch).is_ok() && start > state.log.log_start() {
+            state.requested_log_start = state.requested_log_start.max(start);
+            drop(state);
+            drop(self.dir_context.load().flusher.request_log_start_checkpoint());
+        }
+    }
+
+    /// Records that no failover will truncate this replica below `offset`.
+    pub fn set_rollback_offset(&self, offset: Offset) {
+        self.lock().rare_mut().rollback_offset = Some(offset);
+    }
+
+    /// Returns the transactions that have no marker in this log.
+    pub fn open_transactions(&self) -> Vec<TransactionFragment> {
+        let state = self.lock();
+        let open = state.log.producers().iter().filter_map(|(id, entry)| {
+            let first_offset = entry.txn_first_offset?.0;
+            let last_offset = entry.batches.back().map_or(first_offset, |batch| batch.last_offset.0);
+            let (producer_id, producer_epoch) = (id.0, entry.epoch.0);
+            Some(TransactionFragment { producer_id, producer_epoch, first_offset, last_offset, ..Default::default() })
+        });
+        open.collect()
+    }
+
+    /// Ends all open transactions for a cutover. Those whose first offset is in `commits` commit, and the others abort.
+    ///
+    /// # Errors
+    /// Returns the errors of a produce with acks=all.
+    pub fn end_mirrored_transactions(
+        self: &Arc<Self>,
+        epoch: LeaderEpoch,
+        commits: &[i64],
+        now: Timestamp,
+    ) -> Result<(), ApiError> {
+        let state = self.lock();
+        let open = state.log.producers().iter().filter_map(|(id, entry)| {
+            let is_committed = commits.contains(&entry.txn_first_offset?.0);
+            let outcome = if is_committed { TransactionOutcome::Commit } else { TransactionOutcome::Abort };
+            let coordinator_epoch = entry.coordinator_epoch.max(0);
+            Some(end_batch(TransactionEnd { transaction: (id, entry.epoch), coordinator_epoch, outcome }, now))
+        });
+        let markers: Vec<Vec<u8>> = open.collect();
+        drop(state);
+        markers.iter().try_for_each(|marker| {
+            self.claim_internal_space(DiskWriter::TransactionMarker, marker.len())?;
+            let check = |state: &LockedPartitionState| state.check_is_mirror_leader(epoch);
+            self.append_if(&validate_internal_batch(marker)?, -1, CommitRequester::Append, check, now).map(drop)
+        })
+    }
+}

@@ -1,0 +1,250 @@
+//! `thalweg mirror`.
+
+mod cutover;
+mod report;
+
+use clap::{Args, Subcommand};
+use cli_common::confirm::ConfirmArgs;
+use cli_common::examples;
+use cli_common::options::{ConnectionArgs, OutputFormat};
+use cli_common::output::{self, Failure, format_count};
+use cli_common::properties::load_properties;
+use cli_common::units::{parse_config, parse_size};
+use client::{Admin, MirrorChange};
+use cutover::TransactionPolicy;
+use protocol::mirror::{MirrorPartitionState, MirrorState};
+use report::{find_mirror, wait_for_progress};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// How long `create` waits for the first results before it returns without them.
+const FIRST_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Args)]
+pub(crate) struct MirrorArgs {
+    #[command(subcommand)]
+    command: MirrorCommand,
+    #[command(flatten)]
+    pub(crate) connection: ConnectionArgs,
+}
+
+#[derive(Subcommand)]
+enum MirrorCommand {
+    /// Start copying topics, configs, ACLs and group offsets from another cluster
+    #[command(after_help = examples!(
+        "thalweg mirror create legacy --source kafka.example.com:9092",
+        "thalweg mirror create billing --source kafka.example.com:9093 --source-config source.properties --topics 'billing-.*'",
+    ))]
+    Create {
+        /// A name for the mirror
+        name: String,
+        #[command(flatten)]
+        settings: SettingArgs,
+        /// Take over topics that were once mirrored to or from the source, and remove the records that only this
+        /// cluster has
+        #[arg(long)]
+        failback: bool,
+    },
+    /// List mirrors with their state and lag
+    #[command(alias = "ls", after_help = examples!("thalweg mirror list"))]
+    List,
+    /// Show a mirror's settings, problems and the lag of each topic
+    #[command(aliases = ["show", "get", "status"], after_help = examples!("thalweg mirror describe legacy --partitions"))]
+    Describe {
+        /// The mirror
+        name: String,
+        /// Show each partition
+        #[arg(long)]
+        partitions: bool,
+    },
+    /// Change a mirror's settings
+    #[command(alias = "set", after_help = examples!("thalweg mirror alter legacy --throttle 50MiB"))]
+    Alter {
+        /// The mirror
+        name: String,
+        #[command(flatten)]
+        settings: SettingArgs,
+        /// Restore a setting's default; may be repeated
+        #[arg(long, value_name = "NAME")]
+        unset: Vec<String>,
+    },
+    /// Stop copying; the topics stay read-only
+    #[command(after_help = examples!("thalweg mirror pause legacy"))]
+    Pause {
+        /// The mirror
+        name: String,
+    },
+    /// Continue copying, or cancel a cutover that is still waiting
+    #[command(after_help = examples!("thalweg mirror resume legacy"))]
+    Resume {
+        /// The mirror
+        name: String,
+    },
+    /// Wait until the source is idle and nothing is missing, then make the topics writable
+    ///
+    /// Stop the source's producers and consumers first. Waits indefinitely unless you set --timeout. A timeout or
+    /// Ctrl-C cancels the promotion.
+    #[command(after_help = examples!("thalweg mirror promote legacy --timeout 10m"))]
+    Promote {
+        /// The mirror
+        name: String,
+    },
+    /// Make the topics writable now, and report what may be missing
+    #[command(after_help = examples!("thalweg mirror failover billing --dry-run", "thalweg mirror failover billing --yes"))]
+    Failover {
+        /// The mirror
+        name: String,
+        /// What to do with transactions that may have been mirrored only in part
+        #[arg(long, value_enum, default_value_t = TransactionPolicy::RecoveryPoint)]
+        transactions: TransactionPolicy,
+        /// Show what would be missing, and change nothing
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
+    },
+    /// Delete a mirror; topics that a cutover has made writable remain
+    #[command(alias = "rm", after_help = examples!("thalweg mirror delete legacy"))]
+    Delete {
+        /// The mirror
+        name: String,
+        /// Also delete the topics that are still read-only
+        #[arg(long)]
+        delete_topics: bool,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
+    },
+}
+
+#[derive(Args)]
+struct SettingArgs {
+    /// The source's bootstrap addresses, which all brokers of this cluster must be able to reach
+    #[arg(long, value_name = "HOST:PORT")]
+    source: Option<String>,
+    /// A properties file with settings, such as those for TLS and SASL; the brokers resolve its paths and placeholders
+    #[arg(long, value_name = "FILE")]
+    source_config: Option<PathBuf>,
+    /// Mirror only these topics: comma-separated regular expressions
+    #[arg(long, value_name = "PATTERNS")]
+    topics: Option<String>,
+    /// Do not mirror these topics; replaces the default, which excludes internal topics
+    #[arg(long, value_name = "PATTERNS")]
+    exclude_topics: Option<String>,
+    /// Copy the offsets of only these groups
+    #[arg(long, value_name = "PATTERNS")]
+    groups: Option<String>,
+    /// Do not copy the offsets of these groups
+    #[arg(long, value_name = "PATTERNS")]
+    exclude_groups: Option<String>,
+    /// The most bytes per second that each broker fetches, such as 50MiB, or `none`
+    #[arg(long, value_name = "RATE", value_parser = parse_throttle)]
+    throttle: Option<i64>,
+    /// Any other setting; may be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_config)]
+    set: Vec<(String, String)>,
+}
+
+fn parse_throttle(text: &str) -> Result<i64, String> {
+    if text == "none" { Ok(-1) } else { parse_size(text.strip_suffix("/s").unwrap_or(text)) }
+}
+
+impl SettingArgs {
+    fn into_settings(self) -> Result<BTreeMap<String, String>, Failure> {
+        let file = self.source_config.as_deref().map(load_properties).transpose()?.unwrap_or_default();
+        let options = [
+            ("bootstrap.servers", self.source),
+            ("topics.include", self.topics),
+            ("topics.exclude", self.exclude_topics),
+            ("groups.include", self.groups),
+            ("groups.exclude", self.exclude_groups),
+            ("mirror.replication.throttled.rate", self.throttle.map(|rate| rate.to_string())),
+        ];
+        let options = options.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
+        Ok(file
+            .iter()
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .chain(self.set)
+            .chain(options)
+            .collect())
+    }
+}
+
+pub(crate) async fn run(MirrorArgs { command, connection }: MirrorArgs) -> Result<(), Failure> {
+    let (admin, format) = (Admin::new(connection.connect().await?), connection.output);
+    if admin.client().any_channel().await?.broker_versions(protocol::ApiKey::AlterMirror).is_none() {
+        return Err(Failure::msg(
+            "this cluster cannot host mirrors; connect to the destination, which must run Thalweg",
+        ));
+    }
+    let apply = async |name: &str, change: MirrorChange, done: &str| {
+        admin.alter_mirror(name, &change).await?;
+        output::print_result(format, json!({ "name": name, done: true }), format_args!("{done} mirror {name}"))
+    };
+    match command {
+        MirrorCommand::Create { name, settings, failback } => {
+            let mut settings = settings.into_settings()?;
+            settings.extend(failback.then(|| ("failback".to_owned(), "true".to_owned())));
+            create(&admin, &name, settings, format).await
+        }
+        MirrorCommand::List => report::print_list(&admin.describe_mirrors(None).await?, format),
+        MirrorCommand::Describe { name, partitions } => {
+            report::print_mirror(&find_mirror(&admin, &name).await?, partitions, format)
+        }
+        MirrorCommand::Alter { name, settings, unset } => {
+            let set = settings.into_settings()?.into_iter().map(|(name, value)| (name, Some(value)));
+            let changes: BTreeMap<_, _> = set.chain(unset.into_iter().map(|name| (name, None))).collect();
+            if changes.is_empty() {
+                return Err(Failure::msg(
+                    "nothing to change: specify a setting, such as --throttle or --set NAME=VALUE",
+                ));
+            }
+            apply(&name, MirrorChange::Alter(changes), "changed").await
+        }
+        MirrorCommand::Pause { name } => {
+            admin.alter_mirror(&name, &MirrorChange::Pause).await?;
+            let paused = wait_for_progress(&admin, &name, |progress| {
+                progress.state == MirrorState::Paused.name()
+                    && progress.partitions().all(|(_, one)| one.state != MirrorPartitionState::Mirroring.name())
+            });
+            let _unconfirmed = tokio::time::timeout(Duration::from_secs(2), paused).await;
+            output::print_result(format, json!({ "name": name, "paused": true }), format_args!("paused mirror {name}"))
+        }
+        MirrorCommand::Resume { name } => apply(&name, MirrorChange::Resume, "resumed").await,
+        MirrorCommand::Promote { name } => cutover::promote(&admin, &name, &connection).await,
+        MirrorCommand::Failover { name, transactions, dry_run, confirm } => {
+            cutover::fail_over(&admin, &name, transactions, (!dry_run).then_some(confirm), &connection).await
+        }
+        MirrorCommand::Delete { name, delete_topics, confirm } => {
+            if delete_topics {
+                confirm.ask("delete the read-only topics of", "mirror", std::slice::from_ref(&name))?;
+            }
+            apply(&name, MirrorChange::Delete { delete_topics }, "deleted").await
+        }
+    }
+}
+
+async fn create(
+    admin: &Admin,
+    name: &str,
+    settings: BTreeMap<String, String>,
+    format: OutputFormat,
+) -> Result<(), Failure> {
+    let source = settings
+        .get("bootstrap.servers")
+        .cloned()
+        .ok_or_else(|| Failure::msg("specify the source with --source HOST:PORT"))?;
+    admin.alter_mirror(name, &MirrorChange::Create(settings)).await?;
+    let first_sync = wait_for_progress(admin, name, |progress| progress.has_synced_topics);
+    let mirror = match tokio::time::timeout(FIRST_SYNC_TIMEOUT, first_sync).await {
+        Ok(mirror) => mirror?,
+        Err(_) => find_mirror(admin, name).await?,
+    };
+    let progress = mirror.progress.clone().unwrap_or_default();
+    let (topics, groups) = (format_count(progress.topics.len(), "topic"), format_count(progress.group_count, "group"));
+    let sentence = format!("created mirror {name}: copying {topics} and {groups} from {source}");
+    output::print_result(format, client::mirror_to_json(&mirror), sentence)?;
+    progress.problems.iter().chain(&progress.notes).for_each(output::print_warning);
+    Ok(())
+}

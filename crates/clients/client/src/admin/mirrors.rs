@@ -1,0 +1,140 @@
+//! Mirrors, which copy another cluster's topics with their offsets. Apache Kafka does not have these requests.
+
+use super::Admin;
+use crate::error::Error;
+use network::Channel;
+use protocol::messages::alter_mirror_request::{AlterMirrorRequest, MirrorSetting};
+use protocol::messages::describe_mirrors_request::DescribeMirrorsRequest;
+use protocol::messages::describe_mirrors_response::{
+    DescribeMirrorsResponse, DescribedMirror, MirrorProgress, MirroredPartition, MirroredTopic,
+};
+use protocol::mirror::{CutoverKind, MirrorLag, MirrorOperation};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// A change to a mirror.
+#[derive(Clone, Debug)]
+pub enum MirrorChange {
+    /// Creates the mirror with these settings, of which `bootstrap.servers` is required.
+    Create(BTreeMap<String, String>),
+    /// Changes settings. `None` restores the default.
+    Alter(BTreeMap<String, Option<String>>),
+    /// Stops copying.
+    Pause,
+    /// Continues copying, and cancels a cutover that is still waiting.
+    Resume,
+    /// Starts a promotion or a failover. [`Admin::describe_mirrors`] shows when it is complete.
+    Cutover(CutoverKind),
+    /// Deletes the mirror.
+    Delete {
+        /// Whether to delete the topics that are still read-only. Without it, such a topic is an error.
+        delete_topics: bool,
+    },
+}
+
+impl Admin {
+    /// Creates, changes or deletes a mirror. Requires Alter on the cluster.
+    ///
+    /// # Errors
+    ///
+    /// Returns INVALID_CONFIG if a setting is invalid or the source cannot be reached with it, RESOURCE_NOT_FOUND or
+    /// DUPLICATE_RESOURCE for a wrong name, and INVALID_REQUEST if the mirror's state forbids the change.
+    pub async fn alter_mirror(&self, name: &str, change: &MirrorChange) -> Result<(), Error> {
+        let mut request = AlterMirrorRequest { name: name.into(), ..AlterMirrorRequest::default() };
+        let setting = |name: &String, value: Option<&String>| MirrorSetting {
+            name: name.clone().into(),
+            value: value.cloned().map(Into::into),
+            ..Default::default()
+        };
+        let operation = match change {
+            MirrorChange::Create(settings) => {
+                request.settings = settings.iter().map(|(name, value)| setting(name, Some(value))).collect();
+                MirrorOperation::Create
+            }
+            MirrorChange::Alter(settings) => {
+                request.settings = settings.iter().map(|(name, value)| setting(name, value.as_ref())).collect();
+                MirrorOperation::Alter
+            }
+            MirrorChange::Pause => MirrorOperation::Pause,
+            MirrorChange::Resume => MirrorOperation::Resume,
+            MirrorChange::Cutover(CutoverKind::Promotion) => MirrorOperation::Promote,
+            MirrorChange::Cutover(kind) => {
+                request.transactions = kind.name().into();
+                MirrorOperation::Failover
+            }
+            MirrorChange::Delete { delete_topics } => {
+                request.delete_topics = *delete_topics;
+                MirrorOperation::Delete
+            }
+        };
+        request.operation = operation.name().into();
+        let context = format!("cannot {} mirror {name}", operation.name().replace("failover", "fail over"));
+        let attempt = async || {
+            let frame = self.client.send(&self.client.controller_channel().await?, &request).await?;
+            let response = frame.decode()?;
+            Error::check_error_code(&*context, response.error_code, response.error_message.as_deref())
+        };
+        self.client.with_retries(&context, attempt).await
+    }
+
+    /// Describes the mirror with this name, or all mirrors. Requires Describe on the cluster. A mirror has no `progress`
+    /// while the mirror coordinator is unavailable.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no broker responds, or with an [unsupported](Error::is_unsupported) error on Apache Kafka.
+    pub async fn describe_mirrors(&self, name: Option<&str>) -> Result<Vec<DescribedMirror<'static>>, Error> {
+        let (request, context) =
+            (DescribeMirrorsRequest { name: name.map(Into::into), ..Default::default() }, "cannot describe mirrors");
+        let describe = async |channel: Result<Channel, Error>| -> Result<DescribeMirrorsResponse<'static>, Error> {
+            let response = self.client.send(&channel?, &request).await?.decode()?.into_owned();
+            Error::check_error_code(context, response.error_code, response.error_message.as_deref()).map(|()| response)
+        };
+        let first = self.client.with_retries(context, async || describe(self.client.any_channel().await).await).await?;
+        if first.coordinator_id < 0 || first.mirrors.iter().all(|mirror| mirror.progress.is_some()) {
+            return Ok(first.mirrors);
+        }
+        let from_coordinator = describe(self.client.channel_to_known_broker(first.coordinator_id).await).await;
+        Ok(from_coordinator
+            .inspect_err(|error| tracing::debug!(%error, "the mirror coordinator is unavailable"))
+            .unwrap_or(first)
+            .mirrors)
+    }
+}
+
+/// Returns a mirror in the JSON form of `thalweg mirror describe`. Unknown values and secrets are null, and times are
+/// in milliseconds since the Unix epoch.
+#[must_use]
+pub fn mirror_to_json(mirror: &DescribedMirror<'_>) -> Value {
+    let known = |number: i64| (number >= 0).then_some(number);
+    let partition = |one: &MirroredPartition<'_>| {
+        json!({
+            "partition": one.partition_index, "state": one.state, "reason": one.reason,
+            "last_incident": one.last_incident, "source_end_offset": known(one.source_end_offset),
+            "mirrored_end_offset": one.mirrored_end_offset, "rollback_offset": known(one.rollback_offset),
+            "lag": MirrorLag::of([one]).records, "time_lag_ms": one.time_lag_ms,
+        })
+    };
+    let topic = |one: &MirroredTopic<'_>| {
+        let (lag, partitions) =
+            (MirrorLag::of(&one.partitions), one.partitions.iter().map(partition).collect::<Value>());
+        json!({ "name": one.name, "lag": lag.records, "time_lag_ms": lag.time_ms, "partitions": partitions })
+    };
+    let progress = |one: &MirrorProgress<'_>| {
+        let lag = one.lag();
+        json!({
+            "time": one.time, "lag": lag.records, "time_lag_ms": lag.time_ms,
+            "failed_partitions": lag.failed_partitions, "source_contact_time": known(one.source_contact_time),
+            "has_transactions": one.has_transactions(), "recovery_point_time": known(one.recovery_point_time),
+            "has_exact_group_offsets": one.has_exact_group_offsets, "groups": one.group_count, "acls": one.acl_count,
+            "problems": one.problems, "notes": one.notes, "waiting_for": one.waiting_for,
+            "topics": one.topics.iter().map(topic).collect::<Value>(),
+        })
+    };
+    json!({
+        "name": mirror.name, "state": mirror.state, "source": mirror.source(),
+        "source_cluster_id": mirror.source_cluster_id,
+        "settings": mirror.settings.iter().map(|one| (&*one.name, one.value.as_deref())).collect::<Value>(),
+        "progress": mirror.progress.as_ref().map(progress),
+    })
+}

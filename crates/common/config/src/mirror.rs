@@ -1,0 +1,268 @@
+//! The settings of a mirror. Their names follow KIP-1279 where it has one.
+
+use crate::list_items;
+use regex::{Regex, RegexSet};
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+use types::ConfigError;
+
+/// The settings of a mirror other than the client security settings, with their defaults.
+pub const MIRROR_SETTINGS: [(&str, &str); 14] = [
+    ("bootstrap.servers", ""),
+    ("topics.include", ".*"),
+    ("topics.exclude", "__.*,_confluent.*,_redpanda.*"),
+    ("groups.include", ".*"),
+    ("groups.exclude", ""),
+    ("acls.include", ".*"),
+    ("acls.exclude", "cluster:.*"),
+    ("topic.properties.exclude", ""),
+    ("replication.factor", "-1"),
+    ("failback", "false"),
+    ("mirror.replication.throttled.rate", "-1"),
+    ("mirror.num.replica.fetchers", "1"),
+    ("sync.interval.ms", "1000"),
+    ("request.timeout.ms", "10000"),
+];
+
+/// The client security settings whose values must come from a config provider.
+const SECRET_SETTINGS: [&str; 6] = [
+    "sasl.jaas.config",
+    "sasl.oauthbearer.client.credentials.client.secret",
+    "ssl.key.password",
+    "ssl.keystore.key",
+    "ssl.keystore.password",
+    "ssl.truststore.password",
+];
+
+const OTHER_SECURITY_SETTINGS: [&str; 17] = [
+    "sasl.kerberos.service.name",
+    "sasl.login.connect.timeout.ms",
+    "sasl.login.read.timeout.ms",
+    "sasl.mechanism",
+    "sasl.oauthbearer.client.credentials.client.id",
+    "sasl.oauthbearer.scope",
+    TOKEN_ENDPOINT,
+    "security.protocol",
+    "ssl.cipher.suites",
+    "ssl.enabled.protocols",
+    "ssl.endpoint.identification.algorithm",
+    "ssl.keystore.certificate.chain",
+    "ssl.keystore.location",
+    "ssl.keystore.type",
+    "ssl.truststore.certificates",
+    "ssl.truststore.location",
+    "ssl.truststore.type",
+];
+const TOKEN_ENDPOINT: &str = "sasl.oauthbearer.token.endpoint.url";
+
+/// The topic configs that describe the cluster rather than the records. A mirror leaves them to the destination.
+const LOCAL_TOPIC_CONFIGS: &str = r"min\.insync\.replicas,unclean\..*,.*\.throttled\.replicas,durability,flush\..*,
+    preallocate,remote\..*,local\.retention\..*,thalweg\..*";
+/// The topics that hold the state of one cluster, whatever the patterns say.
+const LOCAL_TOPICS: &str = "__consumer_offsets,__transaction_state,__share_group_state,__remote_log_metadata,
+    __cluster_metadata,__thalweg.*,_thalweg_sql,_thalweg_sql_status";
+
+/// Selects names by regular expressions that match the whole name. An exclusion takes precedence.
+#[derive(Clone, Debug)]
+pub struct NameFilter {
+    include: RegexSet,
+    exclude: RegexSet,
+}
+
+impl NameFilter {
+    /// Returns whether `name` is included and not excluded.
+    #[must_use]
+    pub fn matches(&self, name: &str) -> bool {
+        self.include.is_match(name) && !self.exclude.is_match(name)
+    }
+
+    /// Returns whether the filter has no include pattern, and so selects nothing.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.include.is_empty()
+    }
+}
+
+/// The validated settings of a mirror.
+#[derive(Clone, Debug)]
+pub struct MirrorConfig {
+    /// The source's bootstrap addresses, as `host:port,host:port`.
+    pub bootstrap_servers: String,
+    /// The client security settings, with unresolved placeholders.
+    pub security: BTreeMap<String, String>,
+    /// The topics to mirror.
+    pub topics: NameFilter,
+    /// The groups whose offsets are copied.
+    pub groups: NameFilter,
+    /// The ACLs to copy, matched as `resource-type:name`.
+    pub acls: NameFilter,
+    /// The topic configs that follow the source.
+    pub topic_configs: NameFilter,
+    /// The topic configs that the user has not excluded. Of these, the tiered storage configs are copied once.
+    pub initial_topic_configs: NameFilter,
+    /// The replication factor of new topics, or `None` to derive it from the source.
+    pub replication_factor: Option<i16>,
+    /// Whether the mirror takes over existing topics that share their history with the source.
+    pub is_failback: bool,
+    /// The most bytes per second that each broker fetches for this mirror.
+    pub throttled_rate: Option<u64>,
+    /// The number of connections from each broker to each source broker.
+    pub fetchers: usize,
+    /// The time between two checks for new topics and group offsets.
+    pub sync_interval: Duration,
+    /// How long a request to the source may make no progress.
+    pub request_timeout: Duration,
+}
+
+impl MirrorConfig {
+    /// Validates a mirror's settings.
+    ///
+    /// # Errors
+    ///
+    /// Fails on an unknown setting, an invalid value or a literal secret. The message never contains a secret.
+    pub fn parse(settings: &BTreeMap<String, String>) -> Result<MirrorConfig, ConfigError> {
+        settings.iter().try_for_each(|(name, value)| check_setting(name, value))?;
+        let values = SettingValues(settings);
+        if values.text("bootstrap.servers").is_empty() {
+            return Err("a mirror needs the source's address in bootstrap.servers".into());
+        }
+        let millis = |name, range| values.number(name, range).map(|ms| Duration::from_millis(ms.unsigned_abs()));
+        let positive = |name, max| (values.text(name) != "-1").then(|| values.number(name, 1..=max)).transpose();
+        let security = settings.iter().filter(|(name, _)| is_security_setting(name));
+        Ok(MirrorConfig {
+            bootstrap_servers: values.text("bootstrap.servers").to_owned(),
+            security: security.map(|(name, value)| (name.clone(), value.clone())).collect(),
+            topics: values.filter("topics", LOCAL_TOPICS)?,
+            groups: values.filter("groups", "")?,
+            acls: values.filter("acls", "")?,
+            topic_configs: values.filter("topic.properties", LOCAL_TOPIC_CONFIGS)?,
+            initial_topic_configs: values.filter("topic.properties", "")?,
+            replication_factor: positive("replication.factor", i16::MAX.into())?.map(|factor| factor as i16),
+            is_failback: values.text("failback").parse().map_err(|_| "failback must be true or false")?,
+            throttled_rate: positive("mirror.replication.throttled.rate", i64::MAX)?.map(i64::unsigned_abs),
+            fetchers: values.number("mirror.num.replica.fetchers", 1..=32)? as usize,
+            sync_interval: millis("sync.interval.ms", 10..=300_000)?,
+            request_timeout: millis("request.timeout.ms", 100..=600_000)?,
+        })
+    }
+}
+
+/// Returns whether the value of a mirror's setting must never be shown.
+#[must_use]
+pub fn is_secret_mirror_setting(name: &str) -> bool {
+    SECRET_SETTINGS.contains(&name)
+}
+
+/// Returns whether a mirror has a setting with this name.
+#[must_use]
+pub fn is_mirror_setting(name: &str) -> bool {
+    is_security_setting(name) || MIRROR_SETTINGS.iter().any(|(known, _)| *known == name)
+}
+
+fn is_security_setting(name: &str) -> bool {
+    is_secret_mirror_setting(name) || OTHER_SECURITY_SETTINGS.contains(&name)
+}
+
+fn check_setting(name: &str, value: &str) -> Result<(), ConfigError> {
+    let reason = if !is_mirror_setting(name) {
+        "is not a setting of a mirror"
+    } else if is_secret_mirror_setting(name) && has_literal_secret(name, value) {
+        "contains a secret, which would be stored in the cluster metadata. Use a placeholder such as \
+         ${file:/etc/thalweg/source.properties:password}, with a provider from the brokers' config.providers"
+    } else if !is_secret_mirror_setting(name) && value.contains("${") {
+        // Error messages quote the other settings, and would reveal what the placeholder resolves to.
+        "cannot contain a placeholder; only secrets can"
+    } else if name == TOKEN_ENDPOINT && !["https://", "http://"].iter().any(|scheme| value.starts_with(scheme)) {
+        // A `file:` URL would send any of the broker's files to the source.
+        "must be an HTTPS or HTTP URL"
+    } else {
+        return Ok(());
+    };
+    Err(format!("{} {reason}", name.escape_debug()).into())
+}
+
+fn has_literal_secret(name: &str, value: &str) -> bool {
+    let is_placeholder = |text: &str| text.trim_start().starts_with("${");
+    if name != "sasl.jaas.config" {
+        return !is_placeholder(value);
+    }
+    let option = Regex::new(r#"(?i)(password|secret)\s*=\s*["']?"#).expect("the pattern is valid");
+    option.find_iter(value).any(|found| !is_placeholder(&value[found.end()..]))
+}
+
+struct SettingValues<'a>(&'a BTreeMap<String, String>);
+
+impl SettingValues<'_> {
+    fn get(&self, name: &str) -> Option<&str> {
+        let default = || MIRROR_SETTINGS.iter().find(|(known, _)| *known == name).map(|(_, default)| *default);
+        self.0.get(name).map(|value| value.trim()).or_else(default)
+    }
+
+    fn text(&self, name: &str) -> &str {
+        self.get(name).expect("the setting is in the table")
+    }
+
+    fn number(&self, name: &str, range: RangeInclusive<i64>) -> Result<i64, ConfigError> {
+        let text = self.text(name);
+        let invalid = || format!("{name} is {text}: expected a number from {} to {}", range.start(), range.end());
+        Ok(text.parse().ok().filter(|number| range.contains(number)).ok_or_else(invalid)?)
+    }
+
+    fn filter(&self, prefix: &str, always_excluded: &str) -> Result<NameFilter, ConfigError> {
+        let compile = |suffix: &str, built_in: &str| {
+            let name = format!("{prefix}.{suffix}");
+            let patterns = list_items(self.get(&name).unwrap_or(".*")).chain(list_items(built_in));
+            RegexSet::new(patterns.map(|pattern| format!("^(?s:{pattern})$")))
+                .map_err(|error| format!("{name} must be a comma-separated list of regular expressions: {error}"))
+        };
+        Ok(NameFilter { include: compile("include", "")?, exclude: compile("exclude", always_excluded)? })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::MirrorConfig;
+
+    fn parse(name: &str, value: &str) -> Result<MirrorConfig, String> {
+        let settings = [("bootstrap.servers", "source:9092"), (name, value)];
+        MirrorConfig::parse(&settings.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+            .map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn patterns_match_whole_names_and_never_select_cluster_state() {
+        let topics = parse("topics.exclude", "tmp-.*, a").unwrap().topics;
+        let names = ["a", "ab", "tmp-1", "_schemas", "__mine", "__consumer_offsets", "__cluster_metadata"];
+        assert_eq!(names.map(|name| topics.matches(name)), [false, true, false, true, true, false, false]);
+        assert!(parse("groups.include", "").unwrap().groups.is_empty());
+    }
+
+    #[test]
+    fn secrets_must_be_placeholders() {
+        parse("sasl.jaas.config", r#"Module required username="a" password="${env:PASSWORD}";"#).unwrap();
+        parse("ssl.key.password", "${env:PASSWORD}").unwrap();
+        for (name, value) in [
+            ("sasl.jaas.config", r#"Module required username="${env:A}" password = "hunter2";"#),
+            ("ssl.key.password", "hunter2"),
+        ] {
+            let error = parse(name, value).unwrap_err();
+            assert!(error.contains("contains a secret") && !error.contains("hunter2"), "{error}");
+        }
+    }
+
+    #[test]
+    fn invalid_settings_are_rejected_by_name() {
+        for (name, value) in [
+            ("bootstrap.servers", ""),
+            ("bootstrap.servers", "${env:HOME}:9092"),
+            ("topic.include", "a"),
+            ("topics.include", "("),
+            ("mirror.replication.throttled.rate", "0"),
+            ("failback", "yes"),
+            ("sasl.oauthbearer.token.endpoint.url", "file:///token"),
+        ] {
+            assert!(parse(name, value).unwrap_err().contains(name), "{name}");
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! The enumerations that the mirroring requests carry as strings (`wire-protocol/thalweg.txt`), and the totals that
+//! the command line, the console and the metrics derive from a response.
+
+use crate::messages::describe_mirrors_response::{DescribedMirror, MirrorProgress, MirroredPartition};
+
+macro_rules! named_enum {
+    ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident = $text:literal,)+ }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum $name {
+            $($(#[$variant_doc])* $variant,)+
+        }
+
+        impl $name {
+            /// Returns the name that is used on the wire and shown to users.
+            #[must_use]
+            pub const fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $text,)+
+                }
+            }
+
+            /// Returns the value with this name.
+            #[must_use]
+            pub fn from_name(name: &str) -> Option<Self> {
+                match name {
+                    $($text => Some(Self::$variant),)+
+                    _ => None,
+                }
+            }
+        }
+    };
+}
+
+named_enum! {
+    /// The lifecycle state of a mirror.
+    ///
+    /// Users switch freely between the first four states. The mirror coordinator moves a mirror from `Promoting` or
+    /// `FailingOver` to `Stopping`, which cannot be canceled, and from there to `Promoted` or `FailedOver`.
+    MirrorState {
+        /// Records and metadata are being copied.
+        Mirroring = "mirroring",
+        /// Nothing is copied, but lag is still measured.
+        Paused = "paused",
+        /// Copying continues until the source is idle and nothing is missing.
+        Promoting = "promoting",
+        /// Copying has ended, and the coordinator is choosing the recovery point.
+        FailingOver = "failing-over",
+        /// The partitions are resolving their transactions. Each topic then becomes writable.
+        Stopping = "stopping",
+        /// All topics are writable, and nothing was missing.
+        Promoted = "promoted",
+        /// All topics are writable, and records may be missing.
+        FailedOver = "failed-over",
+    }
+}
+
+impl MirrorState {
+    /// Returns whether partition leaders fetch from the source.
+    #[must_use]
+    pub fn is_fetching(self) -> bool {
+        matches!(self, Self::Mirroring | Self::Promoting)
+    }
+
+    /// Returns whether the cutover is complete.
+    #[must_use]
+    pub fn is_finished(self) -> bool {
+        matches!(self, Self::Promoted | Self::FailedOver)
+    }
+}
+
+named_enum! {
+    /// The way in which a mirror ends.
+    CutoverKind {
+        /// A planned cutover.
+        Promotion = "promotion",
+        /// A failover that rolls transactions back to the recovery point.
+        RecoveryPoint = "recovery-point",
+        /// A failover that removes no record, so a transaction may be visible in only some of its partitions.
+        KeepAll = "keep-all",
+        /// A failover that truncates each partition at its first committed transaction.
+        DiscardAll = "discard-all",
+    }
+}
+
+named_enum! {
+    /// The operation of an AlterMirror request.
+    MirrorOperation {
+        /// Creates a mirror.
+        Create = "create",
+        /// Changes settings.
+        Alter = "alter",
+        /// Stops copying.
+        Pause = "pause",
+        /// Continues copying, and cancels a cutover that is still waiting.
+        Resume = "resume",
+        /// Starts a planned cutover.
+        Promote = "promote",
+        /// Starts an immediate cutover.
+        Failover = "failover",
+        /// Deletes a mirror.
+        Delete = "delete",
+    }
+}
+
+named_enum! {
+    /// The change to one topic in an AlterMirrorTopics request.
+    MirrorTopicAction {
+        /// Creates a read-only topic.
+        Create = "create",
+        /// Makes an existing topic read-only, without fetching into it.
+        Reserve = "reserve",
+        /// Makes an existing topic read-only, and starts fetching into it.
+        Attach = "attach",
+        /// Adds partitions and replaces the copied configs.
+        Update = "update",
+        /// Raises the leader epochs of the listed partitions.
+        RaiseEpochs = "raise-epochs",
+        /// Makes the topic writable.
+        Release = "release",
+    }
+}
+
+named_enum! {
+    /// The state of a mirrored partition.
+    MirrorPartitionState {
+        /// The partition is connecting to the source, comparing logs, or waiting for a temporary problem to end.
+        Waiting = "waiting",
+        /// The partition is fetching from the source.
+        Mirroring = "mirroring",
+        /// The mirror is paused, or a failover has started.
+        Paused = "paused",
+        /// The partition cannot continue without an operator.
+        Failed = "failed",
+        /// The cutover of this partition is complete.
+        Stopped = "stopped",
+    }
+}
+
+/// The combined lag of mirrored partitions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MirrorLag {
+    /// The number of offsets that the source is known to have and this cluster lacks.
+    pub records: u64,
+    /// The longest time since a partition had all of the source's records, in milliseconds.
+    pub time_ms: i64,
+    /// The number of partitions in state [`MirrorPartitionState::Failed`].
+    pub failed_partitions: usize,
+}
+
+impl MirrorLag {
+    /// Combines the lag of `partitions`.
+    pub fn of<'a>(partitions: impl IntoIterator<Item = &'a MirroredPartition<'a>>) -> MirrorLag {
+        partitions.into_iter().fold(MirrorLag::default(), |total, one| {
+            let missing = one.source_end_offset.saturating_sub(one.mirrored_end_offset).max(0);
+            MirrorLag {
+                records: total.records.saturating_add(missing.unsigned_abs()),
+                time_ms: total.time_ms.max(one.time_lag_ms),
+                failed_partitions: total.failed_partitions
+                    + usize::from(one.state == MirrorPartitionState::Failed.name()),
+            }
+        })
+    }
+}
+
+impl MirrorProgress<'_> {
+    /// Returns all partitions, each with its topic's name.
+    pub fn partitions(&self) -> impl Iterator<Item = (&str, &MirroredPartition<'_>)> {
+        self.topics.iter().flat_map(|topic| std::iter::repeat(&*topic.name).zip(&topic.partitions))
+    }
+
+    /// Returns the combined lag of all partitions.
+    #[must_use]
+    pub fn lag(&self) -> MirrorLag {
+        MirrorLag::of(self.partitions().map(|(_, partition)| partition))
+    }
+
+    /// Returns whether any partition has transactions, so that a failover depends on the recovery point.
+    #[must_use]
+    pub fn has_transactions(&self) -> bool {
+        self.partitions().any(|(_, partition)| partition.rollback_offset >= 0)
+    }
+}
+
+impl DescribedMirror<'_> {
+    /// Returns the source's bootstrap addresses.
+    #[must_use]
+    pub fn source(&self) -> &str {
+        let setting = self.settings.iter().find(|setting| setting.name == "bootstrap.servers");
+        setting.and_then(|setting| setting.value.as_deref()).unwrap_or_default()
+    }
+}

@@ -1,0 +1,75 @@
+//! Decides which offsets the groups get on this cluster.
+
+use super::MirrorCoordinator;
+use crate::stored::{GroupOffset, GroupOffsets, Groups, PartitionName};
+use metadata::Mirror;
+use protocol::mirror::{CutoverKind, MirrorPartitionState, MirrorState};
+use std::collections::BTreeMap;
+
+impl MirrorCoordinator {
+    /// Returns the source's group offsets, lowered to the records that this cluster has.
+    ///
+    /// A cutover that rolls transactions back takes the offsets of the recovery point. Later ones could skip input whose
+    /// output has been removed. For the same reason, a group that had no offset then restarts from the beginning.
+    #[must_use]
+    pub fn group_targets(&self, mirror: &Mirror) -> Groups {
+        let is_stopping = mirror.state == MirrorState::Stopping;
+        let rolls_back = is_stopping && mirror.cutover != CutoverKind::KeepAll && self.has_transactions();
+        let point = self.stored.recovery_point.as_ref().filter(|_| mirror.cutover != CutoverKind::DiscardAll);
+        let target = |id: &String, name: &PartitionName, latest: &GroupOffset| {
+            let leader = self.leaders.get(name)?;
+            let is_ready =
+                if is_stopping { leader.state == MirrorPartitionState::Stopped.name() } else { leader.is_verified };
+            let at_point = || point?.groups.get(id)?.offsets.get(name).cloned();
+            let offset = if rolls_back {
+                at_point().unwrap_or(GroupOffset::at(leader.log_start_offset))
+            } else {
+                latest.clone()
+            };
+            is_ready.then(|| (name.clone(), lower_to(offset, leader.mirrored_end_offset)))
+        };
+        let groups = self.stored.groups.iter().map(|(id, group)| {
+            let offsets = group.offsets.iter().filter_map(|(name, latest)| target(id, name, latest)).collect();
+            (id.clone(), GroupOffsets { is_share_group: group.is_share_group, offsets })
+        });
+        groups.filter(|(_, group)| !group.offsets.is_empty()).collect()
+    }
+
+    /// Returns the offsets to commit for a group that has the `current` ones on this cluster. A group that has consumed
+    /// beyond the copied offsets here keeps its progress, unless those records no longer exist.
+    pub fn plan_group_commit(
+        &mut self,
+        group: &str,
+        targets: &GroupOffsets,
+        current: &BTreeMap<PartitionName, GroupOffset>,
+    ) -> GroupOffsets {
+        let mut offsets = BTreeMap::new();
+        for (name, target) in &targets.offsets {
+            let current = current.get(name);
+            let highest = self.stored.highest_copied_offsets.entry((group.to_owned(), name.clone()));
+            let highest = highest.or_insert(current.map_or(0, |current| current.offset));
+            *highest = target.offset.max(*highest);
+            let stopped = self.leaders.get(name).filter(|leader| leader.state == MirrorPartitionState::Stopped.name());
+            let next = match current.filter(|current| current.offset > *highest) {
+                Some(own) => lower_to(own.clone(), stopped.map_or(i64::MAX, |leader| leader.log_end_offset)),
+                None => target.clone(),
+            };
+            if current != Some(&next) {
+                offsets.insert(name.clone(), next);
+            }
+        }
+        GroupOffsets { is_share_group: targets.is_share_group, offsets }
+    }
+
+    /// Forgets the copied offsets of the groups and partitions that the source no longer has.
+    pub(super) fn forget_deleted_groups(&mut self) {
+        let groups = &self.stored.groups;
+        let exists =
+            |id: &String, name: &PartitionName| groups.get(id).is_some_and(|group| group.offsets.contains_key(name));
+        self.stored.highest_copied_offsets.retain(|(id, name), _| exists(id, name));
+    }
+}
+
+fn lower_to(offset: GroupOffset, end: i64) -> GroupOffset {
+    if offset.offset > end { GroupOffset { offset: end, leader_epoch: -1, ..offset } } else { offset }
+}

@@ -1,0 +1,171 @@
+//! Turns samples of the source into recovery points, once the local partitions have reached them.
+
+use super::MirrorCoordinator;
+use crate::atomic_cut::{PartitionCut, PartitionHistory, Undecided, find_cut, is_idle_in_first_gap};
+use crate::sample::SourceSample;
+use crate::stored::{PartitionName, PartitionRecoveryPoint, RecoveryPoint};
+use protocol::messages::sync_mirror_replicas_response::TransactionFragment;
+use std::collections::BTreeMap;
+
+const MAX_PENDING_SAMPLES: usize = 16;
+/// How long a recovery point or a sample may hold back compaction and tiering while the mirror is running.
+const EXPIRATION_MS: i64 = 3_600_000;
+/// How much older a recovery point with exact group offsets may be than one without, and still be preferred.
+const EXACTNESS_PREFERENCE_MS: i64 = 5_000;
+/// The age from which users are told why the recovery point does not advance.
+const STALE_AFTER_MS: i64 = 10_000;
+
+#[derive(Debug)]
+pub(super) struct PendingSample {
+    sample: SourceSample,
+    /// The fragments that overlap the sample, for each partition that has reached it.
+    fragments: BTreeMap<PartitionName, Vec<TransactionFragment>>,
+}
+
+/// The cut of each partition that had transactions in progress, and whether the sample's group offsets are exact.
+type Cut = (BTreeMap<PartitionName, PartitionCut>, bool);
+
+impl PendingSample {
+    /// Returns a partition that has not reached the sample.
+    fn lagging_partition(&self) -> Option<&PartitionName> {
+        self.sample.partitions.keys().find(|name| !self.fragments.contains_key(*name))
+    }
+
+    fn cut(&self) -> Result<Cut, String> {
+        let sample = &self.sample;
+        let active = self.fragments.iter().filter(|(_, fragments)| !fragments.is_empty());
+        let (names, histories): (Vec<PartitionName>, Vec<_>) = active
+            .map(|(name, fragments)| {
+                (name.clone(), PartitionHistory { ends: &sample.partitions[name].ends, fragments })
+            })
+            .unzip();
+        let has_stable_groups = sample.has_all_groups && sample.has_stable_groups;
+        if names.is_empty() {
+            return Ok((BTreeMap::new(), has_stable_groups));
+        }
+        if sample.ongoing.len() < 2 || histories.iter().any(|one| one.ends.len() <= sample.ongoing.len()) {
+            return Err("a partition has just received its first transaction".to_owned());
+        }
+        if is_idle_in_first_gap(&histories, &sample.ongoing[0]) {
+            let cuts = histories.iter().map(|one| PartitionCut { offset: one.ends[1], commits: Vec::new() });
+            return Ok((names.into_iter().zip(cuts).collect(), has_stable_groups));
+        }
+        // Start after the group offsets were read, so that the cut includes every transaction that they include.
+        let later: Vec<_> = histories.iter().map(|one| PartitionHistory { ends: &one.ends[1..], ..*one }).collect();
+        match find_cut(&later, &sample.ongoing[1..]) {
+            Ok(cuts) => Ok((names.into_iter().zip(cuts).collect(), sample.has_all_groups && sample.groups.is_empty())),
+            Err(Undecided { partition, producer_id, first_offset }) => {
+                let (topic, index) = &names[partition];
+                Err(format!(
+                    "the transaction of producer {producer_id} at offset {first_offset} of {topic}-{index} cannot be \
+                     told apart from the producer's other transactions"
+                ))
+            }
+        }
+    }
+}
+
+impl MirrorCoordinator {
+    /// Returns whether to ask the source if a partition has transactional producers. If it has none, its lag need not
+    /// delay the recovery point. The source forgets idle producers, so this works only from a recent recovery point.
+    #[must_use]
+    pub fn should_check_producers(&self, now: i64, name: &PartitionName) -> bool {
+        self.lag_targets.contains_key(name)
+            && self.stored.recovery_point.as_ref().is_some_and(|point| now - point.time < EXPIRATION_MS)
+            && self.stored.partitions.get(name).is_some_and(|one| one.recovery.is_some() && !one.has_transactions)
+    }
+
+    pub(super) fn add_pending_sample(&mut self, sample: &SourceSample) {
+        let has_expired =
+            |point: &mut RecoveryPoint| sample.time - *point.outdated_since.get_or_insert(sample.time) > EXPIRATION_MS;
+        if self.stored.recovery_point.take_if(has_expired).is_some() {
+            self.stored.partitions.values_mut().for_each(|partition| partition.recovery = None);
+        }
+        self.pending.retain(|pending| sample.time - pending.sample.time <= EXPIRATION_MS);
+        if !sample.is_consistent {
+            return;
+        }
+        let exempt = sample.partitions.iter().filter(|(_, partition)| partition.has_no_transactions);
+        let fragments = exempt.map(|(name, _)| (name.clone(), Vec::new())).collect();
+        self.pending.push(PendingSample { sample: sample.clone(), fragments });
+        if self.pending.len() > MAX_PENDING_SAMPLES {
+            // Keep the samples evenly spaced, so that a mirror with a steady lag reaches one regularly.
+            let gap_without = |at: &usize| self.pending[at + 1].sample.time - self.pending[at - 1].sample.time;
+            let closest = (1..MAX_PENDING_SAMPLES).min_by_key(gap_without).expect("the range is not empty");
+            self.pending.remove(closest);
+        }
+    }
+
+    /// Returns a partition's lowest offset in the pending samples, or only in those that it has not reached.
+    pub(super) fn oldest_pending_offset(&self, name: &PartitionName, only_unreached: bool) -> Option<i64> {
+        let samples = self.pending.iter().filter(|pending| !(only_unreached && pending.fragments.contains_key(name)));
+        samples.filter_map(|pending| pending.sample.partitions.get(name)?.ends.first().copied()).min()
+    }
+
+    pub(super) fn advance_recovery_point(&mut self) {
+        for mut pending in std::mem::take(&mut self.pending) {
+            if !self.collect_fragments(&mut pending) {
+                continue;
+            }
+            if pending.lagging_partition().is_some() {
+                self.pending.push(pending);
+                continue;
+            }
+            self.pending.clear();
+            match pending.cut() {
+                Ok(cut) => self.set_recovery_point(pending.sample, cut),
+                Err(reason) => self.undecided = Some(reason),
+            }
+        }
+    }
+
+    /// Takes the fragments of the partitions that have reached a sample. Returns false if some are no longer known.
+    fn collect_fragments(&self, pending: &mut PendingSample) -> bool {
+        for (name, sampled) in &pending.sample.partitions {
+            let (Some(first), Some(last)) = (sampled.ends.first().copied(), sampled.end()) else { return false };
+            let has_reached = self.leaders.get(name).filter(|one| one.is_verified && one.mirrored_end_offset >= last);
+            let Some(leader) = has_reached.filter(|_| !pending.fragments.contains_key(name)) else { continue };
+            if leader.has_transactions && leader.transactions_from > first {
+                return false;
+            }
+            let overlaps =
+                |one: &&TransactionFragment| one.first_offset < last && !(0..first).contains(&one.marker_offset);
+            pending.fragments.insert(name.clone(), leader.transactions.iter().filter(overlaps).cloned().collect());
+        }
+        true
+    }
+
+    fn set_recovery_point(&mut self, sample: SourceSample, (mut cuts, has_exact_groups): Cut) {
+        self.undecided = None;
+        let is_better = |point: &RecoveryPoint| {
+            point.has_exact_groups
+                && !has_exact_groups
+                && (0..EXACTNESS_PREFERENCE_MS).contains(&(sample.time - point.time))
+        };
+        if self.has_transactions() && self.stored.recovery_point.as_ref().is_some_and(is_better) {
+            return;
+        }
+        for (name, partition) in &mut self.stored.partitions {
+            let sampled = sample.partitions.get(name);
+            // A partition whose topic was deleted at the source keeps all its records.
+            let offset = sampled.and_then(|sampled| sampled.end()).unwrap_or(partition.mirrored_end);
+            let PartitionCut { offset, commits } =
+                cuts.remove(name).unwrap_or(PartitionCut { offset, commits: Vec::new() });
+            let source_start = sampled.and_then(|sampled| sampled.start);
+            let is_covered = sampled.is_some() || sample.deleted_topics.contains(&name.0);
+            partition.recovery = is_covered.then_some(PartitionRecoveryPoint { offset, commits, source_start });
+        }
+        let SourceSample { time, groups, .. } = sample;
+        self.stored.recovery_point = Some(RecoveryPoint { time, outdated_since: None, groups, has_exact_groups });
+    }
+
+    pub(super) fn stale_recovery_point_reason(&self) -> Option<String> {
+        let now = self.latest.as_ref().filter(|_| self.has_transactions())?.time;
+        if self.stored.recovery_point.as_ref().is_some_and(|point| now - point.time < STALE_AFTER_MS) {
+            return None;
+        }
+        let lagging = self.pending.first().and_then(PendingSample::lagging_partition);
+        let reason = self.undecided.clone().or(lagging.map(|(topic, index)| format!("{topic}-{index} is behind")))?;
+        Some(format!("the recovery point cannot advance: {reason}"))
+    }
+}

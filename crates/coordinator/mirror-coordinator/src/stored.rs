@@ -1,0 +1,122 @@
+//! The progress of a mirror that must survive the loss of both its coordinator and its source.
+
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A topic name and a partition index.
+pub type PartitionName = (String, i32);
+/// The offsets of groups, by group ID.
+pub type Groups = BTreeMap<String, GroupOffsets>;
+/// An ACL's resource type, pattern type, operation and permission codes, followed by its resource name, principal and
+/// host.
+pub type StoredAcl = ([i8; 4], String, String, String);
+
+/// The value of a mirror's record in `__thalweg_mirrors`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredMirror {
+    /// Whether the mirror has had its one chance to take over existing topics for a failback.
+    pub has_attached_topics: bool,
+    /// The ACLs that the mirror has created, and may therefore delete.
+    pub acls: BTreeSet<StoredAcl>,
+    /// The problems at the last contact with the source. The report of a failover includes them.
+    pub last_problems: Vec<String>,
+    /// Warnings from the cutover.
+    pub cutover_notes: BTreeSet<String>,
+    #[serde(with = "as_pairs")]
+    pub(crate) partitions: BTreeMap<PartitionName, StoredPartition>,
+    pub(crate) source_contact_time: Option<i64>,
+    pub(crate) recovery_point: Option<RecoveryPoint>,
+    /// The latest offsets of the source's groups.
+    pub groups: Groups,
+    /// For each group and partition, the highest offset that the mirror may have committed here. A higher one was
+    /// committed by a consumer that has moved to this cluster.
+    #[serde(with = "as_pairs")]
+    pub(crate) highest_copied_offsets: BTreeMap<(String, PartitionName), i64>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StoredPartition {
+    pub(crate) topic_id: u128,
+    pub(crate) attach_time: i64,
+    pub(crate) source_start: Option<i64>,
+    pub(crate) source_end: Option<i64>,
+    pub(crate) mirrored_end: i64,
+    /// Every record that the source had at this time has been mirrored.
+    pub(crate) caught_up_time: Option<i64>,
+    pub(crate) has_transactions: bool,
+    pub(crate) last_incident: String,
+    /// `None` if there is no recovery point, or if it is older than the partition.
+    pub(crate) recovery: Option<PartitionRecoveryPoint>,
+}
+
+/// A state of all partitions in which every transaction is either complete or invisible.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RecoveryPoint {
+    pub(crate) time: i64,
+    /// The time of the first later sample, from which the recovery point expires.
+    pub(crate) outdated_since: Option<i64>,
+    /// These offsets never include a transaction that the recovery point excludes.
+    pub(crate) groups: Groups,
+    /// Whether `groups` also includes every transaction that the recovery point includes.
+    pub(crate) has_exact_groups: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PartitionRecoveryPoint {
+    /// A rollback truncates the log at the first commit marker at or after this offset.
+    pub(crate) offset: i64,
+    /// The first offsets of the transactions that must be committed after that truncation.
+    pub(crate) commits: Vec<i64>,
+    pub(crate) source_start: Option<i64>,
+}
+
+/// The offsets of one group.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupOffsets {
+    /// Whether these are the start offsets of a share group (KIP-932).
+    pub is_share_group: bool,
+    /// The offset of each partition.
+    #[serde(with = "as_pairs")]
+    pub offsets: BTreeMap<PartitionName, GroupOffset>,
+}
+
+/// A committed offset.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupOffset {
+    /// The offset of the next record to consume.
+    pub offset: i64,
+    /// The leader epoch of the last consumed record, or -1.
+    pub leader_epoch: i32,
+    /// The consumer's own data.
+    pub metadata: String,
+}
+
+impl GroupOffset {
+    /// Returns an offset without a leader epoch or metadata.
+    #[must_use]
+    pub fn at(offset: i64) -> GroupOffset {
+        GroupOffset { offset, leader_epoch: -1, metadata: String::new() }
+    }
+}
+
+/// Stores a map as a list of pairs, because JSON allows only strings as keys.
+mod as_pairs {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+    use std::collections::BTreeMap;
+
+    pub(super) fn serialize<K: Serialize, V: Serialize, S: Serializer>(
+        map: &BTreeMap<K, V>,
+        to: S,
+    ) -> Result<S::Ok, S::Error> {
+        to.collect_seq(map)
+    }
+
+    pub(super) fn deserialize<'de, K, V, D>(from: D) -> Result<BTreeMap<K, V>, D::Error>
+    where
+        K: Deserialize<'de> + Ord,
+        V: Deserialize<'de>,
+        D: Deserializer<'de>,
+    {
+        Ok(Vec::<(K, V)>::deserialize(from)?.into_iter().collect())
+    }
+}

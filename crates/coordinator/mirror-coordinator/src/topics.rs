@@ -1,0 +1,222 @@
+//! Decides how the local topics must change to follow the source's.
+
+use config::{ConfigSupport, MirrorConfig, topic_row};
+use metadata::{MetadataImage, MirrorLink, TopicImage};
+use protocol::messages::alter_mirror_topics_request::{MirrorTopicChange, MirrorTopicConfig};
+use protocol::mirror::MirrorTopicAction;
+use std::collections::{BTreeMap, BTreeSet};
+use types::Uuid;
+
+const TOPIC_RESOURCE_TYPE: i8 = 2;
+
+/// The configs that decide which records a topic accepts and retains. They are copied even if the source topic inherits
+/// them from its brokers, because a shorter default retention on this cluster would delete records.
+const INHERITED_CONFIGS: [&str; 8] = [
+    "cleanup.policy",
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "max.message.bytes",
+    "message.timestamp.type",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+];
+/// The configs that are copied only when a topic is created, and only if this cluster has tiered storage.
+const TIERING_CONFIGS: [&str; 3] = ["local.retention.bytes", "local.retention.ms", "remote.storage.enable"];
+
+/// A topic of the source cluster.
+#[derive(Clone, Debug)]
+pub struct SourceTopic {
+    /// The topic ID, or zero before Kafka 2.8.
+    pub id: Uuid,
+    /// The number of partitions.
+    pub partition_count: usize,
+    /// The replication factor.
+    pub replication_factor: i16,
+    /// The highest leader epoch of any partition.
+    pub leader_epoch: i32,
+    /// The configs by name, or the reason why they cannot be read.
+    pub configs: Result<BTreeMap<String, SourceConfig>, String>,
+}
+
+/// A config of a source topic.
+#[derive(Clone, Debug)]
+pub struct SourceConfig {
+    /// The effective value.
+    pub value: String,
+    /// Whether the value is set on the topic itself.
+    pub is_override: bool,
+}
+
+/// The result of comparing the topics of both clusters.
+#[derive(Debug, Default)]
+pub struct TopicPlan {
+    /// The changes to request from the controller.
+    pub changes: Vec<MirrorTopicChange<'static>>,
+    /// The mirrored topics whose source topic was deleted.
+    pub orphans: BTreeSet<String>,
+    /// The reasons why topics are not being mirrored.
+    pub problems: Vec<String>,
+    /// Omissions that lose no records.
+    pub notes: Vec<String>,
+}
+
+/// The state of this cluster that a [`TopicPlan`] depends on.
+pub struct TopicPlanner<'a> {
+    /// The name of the mirror.
+    pub mirror: &'a str,
+    /// The mirror's settings.
+    pub config: &'a MirrorConfig,
+    /// The local metadata.
+    pub image: &'a MetadataImage,
+    /// The topic configs that a local topic has without overrides.
+    pub defaults: &'a BTreeMap<String, String>,
+    /// Whether this cluster has tiered storage.
+    pub has_tiered_storage: bool,
+    /// Whether existing topics that share their history with the source may be taken over.
+    pub may_fail_back: bool,
+    /// Returns whether a local topic has never had a record, if that is known.
+    pub is_empty: &'a dyn Fn(&TopicImage) -> Option<bool>,
+}
+
+impl TopicPlanner<'_> {
+    /// Compares the local topics with `sources`, which are the selected source topics and those already mirrored.
+    #[must_use]
+    pub fn plan(&self, sources: &BTreeMap<String, SourceTopic>) -> TopicPlan {
+        let mut plan = TopicPlan::default();
+        for (local, link) in self.image.mirrored_topics(self.mirror) {
+            let name = &**local.name();
+            let source = sources.get(name);
+            if link.is_reserved && (source.is_none() || (self.is_empty)(local) == Some(false)) {
+                let action = MirrorTopicAction::Release.name().into();
+                plan.changes.push(MirrorTopicChange {
+                    name: name.to_owned().into(),
+                    action,
+                    topic_id: local.id(),
+                    ..Default::default()
+                });
+            } else if !link.is_reserved && source.is_none_or(|source| link.is_other_topic(source.id)) {
+                let event = if source.is_some() { "deleted and created again" } else { "deleted" };
+                plan.problems.push(format!(
+                    "topic {name} was {event} at the source. Its records remain here until you delete it"
+                ));
+                plan.orphans.insert(name.to_owned());
+            }
+        }
+        for (name, source) in sources.iter().filter(|(name, _)| !plan.orphans.contains(*name)) {
+            match self.plan_topic(name, source, &mut plan.notes) {
+                Ok(change) => plan.changes.extend(change),
+                Err(reason) => plan.problems.push(format!("topic {name}: {reason}")),
+            }
+        }
+        plan
+    }
+
+    fn plan_topic(
+        &self,
+        name: &str,
+        source: &SourceTopic,
+        notes: &mut Vec<String>,
+    ) -> Result<Option<MirrorTopicChange<'static>>, String> {
+        let local = self.image.topics().by_name(name);
+        let link = local.and_then(|local| self.image.mirror_link(local.id()));
+        let all_configs = source.configs.as_ref().map_err(Clone::clone)?;
+        let configs = self.copied_configs(name, all_configs, local.is_none(), notes);
+        let action = match (local, link.as_ref().and_then(|link| link.mirror.as_deref())) {
+            (None, _) => Some(MirrorTopicAction::Create),
+            (Some(local), None) => {
+                self.plan_existing_topic(local, link, source.id, source.partition_count, all_configs, notes)?
+            }
+            (Some(_), Some(other)) if other != self.mirror => {
+                return Err(format!("it belongs to mirror {other}; exclude it from this one"));
+            }
+            (Some(local), Some(_)) if link.as_ref().is_some_and(|link| link.is_reserved) => {
+                ((self.is_empty)(local) == Some(true)).then_some(MirrorTopicAction::Attach)
+            }
+            (Some(local), Some(_)) => {
+                let current = self
+                    .image
+                    .configs(TOPIC_RESOURCE_TYPE, name)
+                    .filter(|(key, _)| self.config.topic_configs.matches(key));
+                let is_current = current.eq(configs.iter().map(|config| (&*config.name, &*config.value)));
+                (!is_current || source.partition_count > local.partition_count()).then_some(MirrorTopicAction::Update)
+            }
+        };
+        Ok(action.map(|action| MirrorTopicChange {
+            name: name.to_owned().into(),
+            action: action.name().into(),
+            topic_id: local.map_or(Uuid::ZERO, TopicImage::id),
+            source_topic_id: source.id,
+            source_leader_epoch: source.leader_epoch,
+            partition_count: i32::try_from(source.partition_count).unwrap_or(i32::MAX),
+            replication_factor: source.replication_factor,
+            configs,
+            ..MirrorTopicChange::default()
+        }))
+    }
+
+    /// Decides whether to take over a writable topic that has the source topic's name.
+    fn plan_existing_topic(
+        &self,
+        local: &TopicImage,
+        link: Option<MirrorLink>,
+        source_id: Uuid,
+        source_partitions: usize,
+        source_configs: &BTreeMap<String, SourceConfig>,
+        notes: &mut Vec<String>,
+    ) -> Result<Option<MirrorTopicAction>, String> {
+        let source_origin = source_configs.get(MirrorLink::SOURCE_CONFIG).and_then(|id| id.value.parse::<Uuid>().ok());
+        let shares_history = source_id == local.id()
+            || source_origin == Some(local.id())
+            || link.is_some_and(|link| link.source_topic_id == source_id && source_id != Uuid::ZERO);
+        if shares_history && source_configs.contains_key(MirrorLink::MIRROR_CONFIG) {
+            notes
+                .push(format!("topic {} is skipped, because the source has only a read-only copy of it", local.name()));
+            return Ok(None);
+        }
+        let reason = match (shares_history, (self.is_empty)(local)) {
+            _ if local.partition_count() > source_partitions => {
+                "it exists here with more partitions; delete or exclude it"
+            }
+            (true, _) if self.may_fail_back => return Ok(Some(MirrorTopicAction::Attach)),
+            (true, _) => {
+                "it is writable on both clusters. Exclude it, or create the mirror with --failback to discard the \
+                 records that only this cluster has"
+            }
+            (false, Some(true)) => return Ok(Some(MirrorTopicAction::Reserve)),
+            (false, Some(false)) => "it exists here with other records; delete or exclude it",
+            (false, None) => "it exists here, and its partitions are unavailable",
+        };
+        Err(reason.to_owned())
+    }
+
+    /// Returns the configs to set on the local topic, sorted by name.
+    fn copied_configs(
+        &self,
+        topic: &str,
+        source: &BTreeMap<String, SourceConfig>,
+        is_new: bool,
+        notes: &mut Vec<String>,
+    ) -> Vec<MirrorTopicConfig<'static>> {
+        let mut copied = Vec::new();
+        for (name, SourceConfig { value, is_override }) in source {
+            let is_tiering = is_new && self.has_tiered_storage && TIERING_CONFIGS.contains(&&**name);
+            let filter = if is_tiering { &self.config.initial_topic_configs } else { &self.config.topic_configs };
+            let differs =
+                (is_tiering || INHERITED_CONFIGS.contains(&&**name)) && self.defaults.get(name) != Some(value);
+            if !(*is_override || differs) || !filter.matches(name) {
+                continue;
+            }
+            let row = topic_row(name).filter(|row| row.support == ConfigSupport::Implemented);
+            match row.map_or(Err("Thalweg does not have this config".into()), |row| row.validate_value(value)) {
+                Ok(()) => copied.push(MirrorTopicConfig {
+                    name: name.clone().into(),
+                    value: value.clone().into(),
+                    ..Default::default()
+                }),
+                Err(reason) => notes.push(format!("config {name} of topic {topic} is not copied: {reason}")),
+            }
+        }
+        copied
+    }
+}

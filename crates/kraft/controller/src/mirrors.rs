@@ -1,0 +1,418 @@
+//! Mirrors: their lifecycle, and the topics that they keep read-only (`docs/rfcs/0004-mirroring.md`).
+//!
+//! The leader epoch of a mirrored partition stays at least [`LeaderEpoch::CLUSTER_GAP`] above the epochs of its
+//! batches. It jumps by that much again whenever a topic becomes read-only or writable.
+
+use crate::{Controller, ControllerResult, VersionedRecord};
+use config::MirrorConfig;
+use metadata::{
+    MIRROR_LINK_RESOURCE_TYPE, MIRROR_RESOURCE_TYPE, MIRROR_STATE_TOPIC, Mirror, MirrorLink, PartitionRegistration,
+    TopicImage, check_topic_name, partition_record,
+};
+use protocol::messages::alter_mirror_request::AlterMirrorRequest;
+use protocol::messages::alter_mirror_response::AlterMirrorResponse;
+use protocol::messages::alter_mirror_topics_request::{AlterMirrorTopicsRequest, MirrorTopicChange};
+use protocol::messages::alter_mirror_topics_response::{AlterMirrorTopicsResponse, MirrorTopicFailure};
+use protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use protocol::mirror::{CutoverKind, MirrorOperation, MirrorState, MirrorTopicAction};
+use std::collections::{BTreeMap, BTreeSet};
+use types::{ApiError, ErrorCode, LeaderEpoch, Uuid};
+
+const MAX_MIRRORS: usize = 100;
+/// The number of links above which new topics no longer keep the source's topic ID. This bounds the links that outlive
+/// their topics.
+const MAX_RETAINED_LINKS: usize = 100_000;
+/// The number of elections that the source can have before the local leader epoch must be raised again.
+const EPOCH_HEADROOM: i32 = 1_000;
+/// The highest leader epoch that mirroring may set. It leaves room for a cutover and for ordinary elections.
+const MAX_MIRROR_EPOCH: i32 = 2_000_000_000;
+const TOPIC_RESOURCE_TYPE: i8 = 2;
+
+type Configs = BTreeMap<String, String>;
+
+/// The state that the topics of one AlterMirrorTopics request share.
+struct TopicChangeContext {
+    mirror: Mirror,
+    config: MirrorConfig,
+    partition_budget: usize,
+    keeps_topic_ids: bool,
+    new_topic_ids: BTreeSet<Uuid>,
+}
+
+/// Returns a mirror's settings after the changes in `request`.
+///
+/// # Errors
+///
+/// Returns INVALID_CONFIG if the result is invalid.
+pub fn merged_mirror_settings(
+    mut settings: Configs,
+    request: &AlterMirrorRequest<'_>,
+) -> Result<(Configs, MirrorConfig), ApiError> {
+    for setting in &request.settings {
+        if setting.value.is_none() && config::is_mirror_setting(&setting.name) {
+            settings.remove(&*setting.name);
+        } else {
+            settings.insert(setting.name.to_string(), setting.value.as_deref().unwrap_or_default().to_owned());
+        }
+    }
+    let config = MirrorConfig::parse(&settings).map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error))?;
+    Ok((settings, config))
+}
+
+impl Controller {
+    /// Handles AlterMirror.
+    pub(crate) fn alter_mirror(
+        &mut self,
+        request: &AlterMirrorRequest<'_>,
+    ) -> Result<ControllerResult<AlterMirrorResponse<'static>>, ApiError> {
+        let operation = MirrorOperation::from_name(&request.operation).ok_or_else(|| invalid("unknown operation"))?;
+        let records = match operation {
+            MirrorOperation::Create => self.create_mirror(request)?,
+            MirrorOperation::Delete => self.delete_mirror(request)?,
+            MirrorOperation::Alter => self.alter_mirror_settings(request)?,
+            MirrorOperation::Pause => self.set_mirror_state(request, MirrorState::Paused)?,
+            MirrorOperation::Resume => self.set_mirror_state(request, MirrorState::Mirroring)?,
+            MirrorOperation::Promote => self.set_mirror_state(request, MirrorState::Promoting)?,
+            MirrorOperation::Failover => self.set_mirror_state(request, MirrorState::FailingOver)?,
+        };
+        Ok(ControllerResult { records, response: AlterMirrorResponse::default() })
+    }
+
+    fn create_mirror(&mut self, request: &AlterMirrorRequest<'_>) -> Result<Vec<VersionedRecord>, ApiError> {
+        check_topic_name(&request.name).map_err(|reason| invalid(reason.replacen("Topic", "Mirror", 1)))?;
+        if self.image.mirror(&request.name).is_some() {
+            return Err(ApiError::new(ErrorCode::DuplicateResource, format!("mirror {} already exists", request.name)));
+        }
+        if self.image.mirrors().count() >= MAX_MIRRORS {
+            return Err(invalid(format!("a cluster can have at most {MAX_MIRRORS} mirrors")));
+        }
+        if request.source_cluster_id == self.settings.cluster_id {
+            return Err(invalid("the source has this cluster's ID; a cluster cannot mirror itself"));
+        }
+        if let Some(kafka) = self.image.brokers().find(|one| !crate::is_thalweg_incarnation(one.record.incarnation_id))
+        {
+            return Err(invalid(format!("broker {} runs Apache Kafka, which cannot host a mirror", kafka.node())));
+        }
+        let mirror = Mirror {
+            name: request.name.to_string(),
+            id: self.random_uuid(),
+            version: 0,
+            state: MirrorState::Mirroring,
+            cutover: CutoverKind::Promotion,
+            source_cluster_id: request.source_cluster_id.to_string(),
+            settings: merged_mirror_settings(Configs::new(), request)?.0,
+        };
+        Ok(self.mirror_records(mirror))
+    }
+
+    fn alter_mirror_settings(&self, request: &AlterMirrorRequest<'_>) -> Result<Vec<VersionedRecord>, ApiError> {
+        let mirror = self.mirror_before_cutover(&request.name)?;
+        if request.settings.iter().any(|setting| setting.name == "failback") {
+            return Err(invalid("failback can only be set when a mirror is created"));
+        }
+        let (settings, _) = merged_mirror_settings(mirror.settings.clone(), request)?;
+        Ok(self.mirror_records(Mirror { settings, ..mirror }))
+    }
+
+    fn set_mirror_state(
+        &self,
+        request: &AlterMirrorRequest<'_>,
+        state: MirrorState,
+    ) -> Result<Vec<VersionedRecord>, ApiError> {
+        let mirror = self.mirror_before_cutover(&request.name)?;
+        let cutover = match state == MirrorState::FailingOver {
+            true => CutoverKind::from_name(&request.transactions)
+                .filter(|kind| *kind != CutoverKind::Promotion)
+                .ok_or_else(|| invalid("transactions must be recovery-point, keep-all or discard-all"))?,
+            false => CutoverKind::Promotion,
+        };
+        let is_tiered = |topic: &TopicImage| {
+            self.image
+                .configs(TOPIC_RESOURCE_TYPE, topic.name())
+                .any(|(key, value)| key == "remote.storage.enable" && value.trim().eq_ignore_ascii_case("true"))
+        };
+        if cutover == CutoverKind::DiscardAll
+            && let Some((topic, _)) = self.image.mirrored_topics(&mirror.name).find(|(topic, _)| is_tiered(topic))
+        {
+            return Err(invalid(format!(
+                "discard-all cannot truncate topic {}, which uses tiered storage",
+                topic.name()
+            )));
+        }
+        Ok(self.mirror_records(Mirror { state, cutover, ..mirror }))
+    }
+
+    fn delete_mirror(&self, request: &AlterMirrorRequest<'_>) -> Result<Vec<VersionedRecord>, ApiError> {
+        let name = self.find_mirror(&request.name)?.name;
+        let mut records = self.config_records(MIRROR_RESOURCE_TYPE, &name, &Configs::new());
+        for (topic, link) in self.image.mirrored_topics(&name) {
+            if link.is_reserved {
+                records.extend(self.link_records(topic.id(), &link.released()));
+            } else if !request.delete_topics {
+                return Err(invalid(format!(
+                    "mirror {name} still has read-only topics, such as {}. Promote it or fail over to keep them, or \
+                     delete them with --delete-topics",
+                    topic.name()
+                )));
+            } else if self.settings.delete_topic_enable {
+                records.extend(self.topic_removal_records(topic.id()));
+            } else {
+                return Err(ApiError::new(ErrorCode::TopicDeletionDisabled, "Topic deletion is disabled."));
+            }
+        }
+        Ok(records)
+    }
+
+    fn find_mirror(&self, name: &str) -> Result<Mirror, ApiError> {
+        let missing = || ApiError::new(ErrorCode::ResourceNotFound, "the mirror does not exist");
+        self.image.mirror(name).ok_or_else(missing)
+    }
+
+    fn mirror_before_cutover(&self, name: &str) -> Result<Mirror, ApiError> {
+        let mirror = self.find_mirror(name)?;
+        if mirror.state == MirrorState::Stopping || mirror.state.is_finished() {
+            return Err(invalid(format!("mirror {name} is {} and can no longer be changed", mirror.state.name())));
+        }
+        Ok(mirror)
+    }
+
+    fn mirror_records(&self, mut mirror: Mirror) -> Vec<VersionedRecord> {
+        mirror.version += 1;
+        self.config_records(MIRROR_RESOURCE_TYPE, &mirror.name, &mirror.to_configs())
+    }
+
+    fn link_records(&self, topic_id: Uuid, link: &MirrorLink) -> Vec<VersionedRecord> {
+        self.config_records(MIRROR_LINK_RESOURCE_TYPE, &topic_id.to_string(), &link.to_configs())
+    }
+
+    /// Fails if a user's change to a topic would be overwritten by its mirror.
+    pub(crate) fn check_mirrored_configs(
+        &self,
+        topic: &str,
+        before: &Configs,
+        after: &Configs,
+    ) -> Result<(), ApiError> {
+        let Some(mirror) = self.image.mirror_of_topic(topic).and_then(|name| self.image.mirror(&name)) else {
+            return Ok(());
+        };
+        let copied = MirrorConfig::parse(&mirror.settings).map_err(invalid)?.topic_configs;
+        match before.keys().chain(after.keys()).find(|key| before.get(*key) != after.get(*key) && copied.matches(key)) {
+            None => Ok(()),
+            Some(key) => Err(ApiError::new(
+                ErrorCode::PolicyViolation,
+                format!(
+                    "Mirror {} copies {key} from the source. Change it there, or add it to the mirror's \
+                     topic.properties.exclude.",
+                    mirror.name
+                ),
+            )),
+        }
+    }
+
+    /// Handles AlterMirrorTopics. Each topic succeeds or fails separately.
+    pub(crate) fn alter_mirror_topics(
+        &mut self,
+        request: &AlterMirrorTopicsRequest<'_>,
+    ) -> Result<ControllerResult<AlterMirrorTopicsResponse<'static>>, ApiError> {
+        let mirror = self.find_mirror(&request.mirror)?;
+        let coordinator = self.image.topics().by_name(MIRROR_STATE_TOPIC).and_then(|topic| topic.partition(0));
+        let is_fenced = coordinator.is_some_and(|known| (0..known.leader_epoch.0).contains(&request.coordinator_epoch));
+        if is_fenced || (mirror.id, mirror.version) != (request.mirror_id, request.mirror_version) {
+            return Err(ApiError::new(ErrorCode::InvalidUpdateVersion, "the mirror or its coordinator has changed"));
+        }
+        let mut result = ControllerResult::response_only(AlterMirrorTopicsResponse::default());
+        if request.advance_cutover {
+            result.records = self.advance_cutover(mirror)?;
+            return Ok(result);
+        }
+        let mut context = TopicChangeContext {
+            config: MirrorConfig::parse(&mirror.settings).map_err(invalid)?,
+            mirror,
+            partition_budget: crate::topics::MAX_PARTITIONS_PER_REQUEST,
+            keeps_topic_ids: self.image.config_resources(MIRROR_LINK_RESOURCE_TYPE).count() < MAX_RETAINED_LINKS,
+            new_topic_ids: BTreeSet::new(),
+        };
+        let mut seen = BTreeSet::new();
+        for change in &request.topics {
+            let changed = match seen.insert(change.name.replace('.', "_")) {
+                true => self.change_mirror_topic(&mut context, change),
+                false => Err(invalid("the topic's name collides with another one in the request")),
+            };
+            match changed {
+                Ok(records) => result.records.extend(records),
+                Err(error) => result.response.failures.push(MirrorTopicFailure {
+                    topic: change.name.to_string().into(),
+                    reason: error.message,
+                    ..MirrorTopicFailure::default()
+                }),
+            }
+        }
+        Ok(result)
+    }
+
+    fn advance_cutover(&self, mirror: Mirror) -> Result<Vec<VersionedRecord>, ApiError> {
+        let is_writable = self.image.mirrored_topics(&mirror.name).next().is_none();
+        let state = match (mirror.state, mirror.cutover) {
+            (MirrorState::Promoting | MirrorState::FailingOver, _) => MirrorState::Stopping,
+            (MirrorState::Stopping, CutoverKind::Promotion) if is_writable => MirrorState::Promoted,
+            (MirrorState::Stopping, _) if is_writable => MirrorState::FailedOver,
+            (state, _) => return Err(invalid(format!("the cutover cannot advance from state {}", state.name()))),
+        };
+        Ok(self.mirror_records(Mirror { state, ..mirror }))
+    }
+
+    fn change_mirror_topic(
+        &mut self,
+        context: &mut TopicChangeContext,
+        change: &MirrorTopicChange<'_>,
+    ) -> Result<Vec<VersionedRecord>, ApiError> {
+        let action = MirrorTopicAction::from_name(&change.action).ok_or_else(|| invalid("unknown action"))?;
+        let new_link = MirrorLink {
+            mirror: Some(context.mirror.name.clone()),
+            source_topic_id: change.source_topic_id,
+            is_reserved: action == MirrorTopicAction::Reserve,
+        };
+        if action == MirrorTopicAction::Create {
+            return self.create_mirror_topic(context, change, &new_link);
+        }
+        let topic = self.image.topics().by_name(&change.name).filter(|topic| topic.id() == change.topic_id);
+        let topic = topic.ok_or_else(|| invalid("the topic was deleted"))?.clone();
+        let link = self.image.mirror_link(topic.id());
+        let owned = link.clone().filter(|link| link.mirror.is_some());
+        if owned.as_ref().is_some_and(|link| link.mirror != new_link.mirror) {
+            return Err(invalid("the topic belongs to another mirror"));
+        }
+        let epoch_of = |index: i32| topic.partition(index).map(|partition| partition.leader_epoch.0);
+        let listed: BTreeMap<i32, i32> =
+            change.partitions.iter().map(|one| (one.partition_index, one.leader_epoch)).collect();
+        match (action, owned) {
+            // The source topic is recorded only once it is certain that the two topics share their history.
+            (MirrorTopicAction::Reserve, None) => {
+                let source_topic_id = link.map_or(Uuid::ZERO, |link| link.source_topic_id);
+                Ok(self.link_records(topic.id(), &MirrorLink { source_topic_id, ..new_link }))
+            }
+            (MirrorTopicAction::Attach, None | Some(MirrorLink { is_reserved: true, .. })) => {
+                self.relink(&topic, &new_link, epoch_above(change.source_leader_epoch)?)
+            }
+            (MirrorTopicAction::Update, Some(_)) => self.update_mirror_topic(context, change, &topic),
+            (MirrorTopicAction::RaiseEpochs, Some(_)) => {
+                let least = epoch_above(change.source_leader_epoch)?;
+                let current = listed.into_iter().filter(|(index, epoch)| epoch_of(*index) == Some(*epoch));
+                current.map(|(index, _)| self.raised_epoch_record(&topic, index, 1, least)).collect()
+            }
+            (MirrorTopicAction::Release, Some(link)) if link.is_reserved => {
+                Ok(self.link_records(topic.id(), &link.released()))
+            }
+            (MirrorTopicAction::Release, Some(link))
+                if topic.partitions_from(0).all(|(index, _)| listed.get(&index).copied() == epoch_of(index)) =>
+            {
+                self.relink(&topic, &link.released(), LeaderEpoch(0))
+            }
+            _ => Err(invalid("the topic or one of its leaders has just changed")),
+        }
+    }
+
+    fn create_mirror_topic(
+        &mut self,
+        context: &mut TopicChangeContext,
+        change: &MirrorTopicChange<'_>,
+        link: &MirrorLink,
+    ) -> Result<Vec<VersionedRecord>, ApiError> {
+        let brokers = i16::try_from(self.image.brokers().filter(|one| !one.is_cordoned()).count()).unwrap_or(i16::MAX);
+        let derived_factor = change.replication_factor.min(brokers).max(self.settings.default_replication_factor);
+        let configs = change.configs.iter().map(|config| CreatableTopicConfig {
+            name: config.name.clone(),
+            value: Some(config.value.clone()),
+            ..CreatableTopicConfig::default()
+        });
+        let topic = CreatableTopic {
+            name: change.name.clone(),
+            num_partitions: change.partition_count,
+            replication_factor: context.config.replication_factor.unwrap_or(derived_factor),
+            configs: configs.collect(),
+            ..CreatableTopic::default()
+        };
+        let plan = self.plan_topic(&topic, &self.topic_policy(), &mut context.partition_budget)?;
+        // Brokers and tiered storage assume that the ID of a deleted topic never returns. A source topic whose epochs
+        // show that it was mirrored itself may have got its ID from this cluster.
+        let source_id = change.source_topic_id;
+        let keeps_id = context.keeps_topic_ids
+            && source_id > Uuid::METADATA_TOPIC
+            && change.source_leader_epoch < LeaderEpoch::CLUSTER_GAP
+            && self.image.topics().by_id(source_id).is_none()
+            && self.image.mirror_link(source_id).is_none()
+            && context.new_topic_ids.insert(source_id);
+        let topic_id = if keeps_id { source_id } else { self.random_uuid() };
+        let mut records = self.link_records(topic_id, link);
+        records.extend(self.new_topic_records(&topic.name, topic_id, &plan, epoch_above(change.source_leader_epoch)?));
+        Ok(records)
+    }
+
+    fn update_mirror_topic(
+        &mut self,
+        context: &mut TopicChangeContext,
+        change: &MirrorTopicChange<'_>,
+        topic: &TopicImage,
+    ) -> Result<Vec<VersionedRecord>, ApiError> {
+        let policy = self.topic_policy();
+        // Partitions go first and alone, so that a config that this cluster rejects does not keep their records out.
+        if usize::try_from(change.partition_count).is_ok_and(|count| count > topic.partition_count()) {
+            let (name, count) = (change.name.clone(), change.partition_count);
+            let requested = CreatePartitionsTopic { name, count, assignments: None, ..Default::default() };
+            let epoch = epoch_above(change.source_leader_epoch)?;
+            return self.add_partitions(&requested, &policy, &mut context.partition_budget, epoch);
+        }
+        let before = self.current_configs(TOPIC_RESOURCE_TYPE, topic.name());
+        let mut configs = before.clone();
+        configs.retain(|name, _| !context.config.topic_configs.matches(name));
+        configs.extend(change.configs.iter().map(|config| (config.name.to_string(), config.value.to_string())));
+        self.check_values(TOPIC_RESOURCE_TYPE, topic.name(), &configs)?;
+        self.check_topic_config_change(&policy, topic.name(), &before, &configs)?;
+        Ok(self.config_records(TOPIC_RESOURCE_TYPE, topic.name(), &configs))
+    }
+
+    /// Replaces a topic's link, and moves all its partitions past a gap in their leader epochs.
+    fn relink(
+        &self,
+        topic: &TopicImage,
+        link: &MirrorLink,
+        least: LeaderEpoch,
+    ) -> Result<Vec<VersionedRecord>, ApiError> {
+        let raise = |(index, _)| self.raised_epoch_record(topic, index, LeaderEpoch::CLUSTER_GAP, least);
+        topic.partitions_from(0).map(raise).chain(self.link_records(topic.id(), link).into_iter().map(Ok)).collect()
+    }
+
+    /// Returns the record that raises a leader epoch by `step`, or to `least` if that is higher. It restates the whole
+    /// partition, because a partition change record can only add 1.
+    fn raised_epoch_record(
+        &self,
+        topic: &TopicImage,
+        index: i32,
+        step: i32,
+        least: LeaderEpoch,
+    ) -> Result<VersionedRecord, ApiError> {
+        let before = topic.partition(index).expect("the caller has found the partition");
+        let raised = before.leader_epoch.0.checked_add(step).ok_or_else(|| invalid("leader epochs are exhausted"))?;
+        let partition = PartitionRegistration {
+            leader_epoch: LeaderEpoch(raised).max(least),
+            partition_epoch: before.partition_epoch.saturating_add(1),
+            ..before.clone()
+        };
+        let version = self.metadata_version();
+        Ok((partition_record(topic.id(), index, &partition, version).into(), version.partition_version()))
+    }
+}
+
+/// Returns the leader epoch for a partition that stores batches of up to `source_epoch`.
+fn epoch_above(source_epoch: i32) -> Result<LeaderEpoch, ApiError> {
+    let epoch = source_epoch.max(0).saturating_add(LeaderEpoch::CLUSTER_GAP + EPOCH_HEADROOM);
+    if epoch > MAX_MIRROR_EPOCH {
+        return Err(invalid(format!("the source's leader epoch {source_epoch} is too large to mirror")));
+    }
+    Ok(LeaderEpoch(epoch))
+}
+
+fn invalid(reason: impl ToString) -> ApiError {
+    ApiError::new(ErrorCode::InvalidRequest, reason.to_string())
+}
