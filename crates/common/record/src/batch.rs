@@ -4,7 +4,6 @@ pub(crate) mod records;
 
 use crate::batch::records::{RecordIter, RecordView};
 use crate::compress::{Codec, CompressError, CompressionScratch, decompress};
-use crate::control::{ControlType, EndTxnMarker};
 use crate::crc::crc32c;
 use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, CRC_COVERAGE_START};
 use std::ops::ControlFlow;
@@ -174,24 +173,6 @@ impl<'a> BatchView<'a> {
             ControlFlow::Continue(())
         })?;
         Ok(found)
-    }
-
-    /// Returns the coordinator epoch of a transaction marker, and whether it commits. Returns `None` for any other
-    /// batch, including a marker that compaction has emptied.
-    #[must_use]
-    pub fn transaction_marker(&self) -> Option<(i32, bool)> {
-        if !self.header.is_control() {
-            return None;
-        }
-        let mut scratch = Vec::new();
-        let record = self.records(&mut scratch, 1 << 20).ok()?.next()?.ok()?;
-        let commits = match ControlType::from_key(record.key?)? {
-            ControlType::Commit => true,
-            ControlType::Abort => false,
-            _ => return None,
-        };
-        let marker = EndTxnMarker::decode(record.value?)?;
-        Some((marker.coordinator_epoch, commits))
     }
 }
 

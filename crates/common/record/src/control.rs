@@ -4,6 +4,7 @@
 //! They are defined here rather than in the protocol crate for two reasons: log formats must be supported for longer
 //! than wire protocol versions, and the Raft code reads them without depending on the wire protocol.
 
+use crate::batch::BatchView;
 use crate::batch::records::RecordView;
 use crate::builder::{BatchBuilder, BatchOptions, NewRecord};
 use types::{LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Timestamp, Uuid};
@@ -503,6 +504,26 @@ impl<'a> FlexibleDecoder<'a> {
             self.take(size)?;
         }
         Some(())
+    }
+}
+
+impl BatchView<'_> {
+    /// Returns the coordinator epoch of a transaction marker, and whether it commits. Returns `None` for any other
+    /// batch, including a marker that compaction has emptied.
+    #[must_use]
+    pub fn transaction_marker(&self) -> Option<(i32, bool)> {
+        if !self.header.is_control() {
+            return None;
+        }
+        let mut scratch = Vec::new();
+        let record = self.records(&mut scratch, 1 << 20).ok()?.next()?.ok()?;
+        let commits = match ControlType::from_key(record.key?)? {
+            ControlType::Commit => true,
+            ControlType::Abort => false,
+            _ => return None,
+        };
+        let marker = EndTxnMarker::decode(record.value?)?;
+        Some((marker.coordinator_epoch, commits))
     }
 }
 

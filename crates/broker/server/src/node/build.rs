@@ -30,7 +30,7 @@ use metadata_subscriber::{MetadataDerivedSettings, new_metadata_subscriber};
 use network::{ConnectionQuotas, ListenerOptions, RequestMemory, SocketPeerTransport};
 use node_context::{HaltReason, NodeContext, NodeEndpoint, PeerConnections, lifecycle_stage};
 use parking_lot::Mutex;
-use partition::{FoundPartitionDirs, PartitionRegistry, Preloader, ReplicaManager};
+use partition::{PartitionRegistry, Preloader, ReplicaManager};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_registration_request::{self as registration, BrokerRegistrationRequest};
 use protocol::messages::controller_registration_request::{self, ControllerRegistrationRequest};
@@ -84,9 +84,10 @@ fn build_partitions(
     config: &Arc<NodeConfig>,
     environment: &NodeEnvironment,
     progress: &Arc<RecoveryProgress>,
-    (handles, found): (&Arc<Vec<LogDirHandle>>, FoundPartitionDirs),
+    dirs: &mut LockedLogDirs,
     rng: SeededRng,
 ) -> Arc<PartitionRegistry> {
+    let (handles, found) = (&dirs.handles, std::mem::take(&mut dirs.partition_dirs));
     let preloader = Preloader::new(Arc::clone(&environment.startup_runner), Arc::clone(progress));
     let clock = Arc::clone(&environment.clock);
     let partitions =
@@ -120,8 +121,7 @@ fn assemble_node(
 ) -> Result<UnstartedNode, StartError> {
     let (clock, metrics) = (&environment.clock, Arc::clone(progress.metrics()));
     let loaded = load_metadata(config, environment, progress, &dirs, rng)?;
-    let found = (&dirs.handles, std::mem::take(&mut dirs.partition_dirs));
-    let partitions = build_partitions(config, environment, progress, found, SeededRng::new(rng.next_u64()));
+    let partitions = build_partitions(config, environment, progress, &mut dirs, SeededRng::new(rng.next_u64()));
     let (authentication, remote_log_manager) = init_auth_and_tiering(config, environment).map_err(invalid)?;
     let peers = peer_connections(config, environment, &authentication);
     let replicas = ReplicaFetcherManager::new(config, Arc::clone(&peers.replicas));
