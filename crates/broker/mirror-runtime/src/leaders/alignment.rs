@@ -96,6 +96,10 @@ impl Alignment<'_> {
         let incident =
             Some(format!("removed offsets {common_end} to {}, which the source does not have", end.plus(-1)));
         if common_end <= source_start.max(log.log_start) {
+            // A source that has lost a whole log is the disaster that the mirror is for.
+            if source_start <= log.log_start && log.log_start < end && leader.state.borrow().caught_up_time()? >= 0 {
+                return Err(mismatch("at every offset"));
+            }
             return Ok(Some((restart, incident)));
         }
         if common_end <= log.local_start {

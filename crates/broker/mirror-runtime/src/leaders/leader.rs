@@ -94,6 +94,13 @@ pub(super) struct LeaderState {
     transactions: TransactionTracker,
 }
 
+impl LeaderState {
+    /// Returns when the partition last had all of the source's records, or -1 if it never had.
+    pub(super) fn caught_up_time(&self) -> Result<i64, Problem> {
+        Ok(self.caught_up_time.ok_or("waiting for the mirror coordinator")?)
+    }
+}
+
 /// A task's permission to align or fetch a partition. Check [`Assignment::is_current`] after each `await`.
 pub(super) struct Assignment {
     pub(super) leader: Rc<MirrorLeader>,
@@ -296,7 +303,7 @@ impl MirrorLeader {
         if !config.is_compacted {
             return Ok(());
         }
-        let caught_up_time = state.caught_up_time.ok_or("waiting for the mirror coordinator")?;
+        let caught_up_time = state.caught_up_time()?;
         if caught_up_time < state.copy_start_time || now.0.saturating_sub(caught_up_time) <= config.delete_retention_ms
         {
             return Ok(());
