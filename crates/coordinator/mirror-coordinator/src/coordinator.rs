@@ -108,6 +108,7 @@ impl MirrorCoordinator {
         self.stored.groups.clone_from(&sample.groups);
         self.forget_deleted_groups();
         if state != MirrorState::Paused {
+            self.age_recovery_point(previous.map_or(0, |previous| sample.time - previous.time));
             self.add_pending_sample(&sample);
         }
         self.latest = Some(sample);
@@ -239,3 +240,6 @@ impl MirrorCoordinator {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

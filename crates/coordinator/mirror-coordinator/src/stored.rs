@@ -53,8 +53,8 @@ pub(crate) struct StoredPartition {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RecoveryPoint {
     pub(crate) time: i64,
-    /// The time of the first later sample, from which the recovery point expires.
-    pub(crate) outdated_since: Option<i64>,
+    /// How long the mirror has run, in contact with the source, without finding a later recovery point.
+    pub(crate) outdated_ms: i64,
     /// These offsets never include a transaction that the recovery point excludes.
     pub(crate) groups: Groups,
     /// Whether `groups` also includes every transaction that the recovery point includes.

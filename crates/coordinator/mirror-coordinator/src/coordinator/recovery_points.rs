@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 const MAX_PENDING_SAMPLES: usize = 16;
 /// How long a recovery point or a sample may hold back compaction and tiering while the mirror is running.
 const EXPIRATION_MS: i64 = 3_600_000;
+/// The longest `sync.interval.ms`. A larger step of the wall clock does not age the recovery point any further.
+const MAX_SAMPLE_INTERVAL_MS: i64 = 300_000;
 /// How much older a recovery point with exact group offsets may be than one without, and still be preferred.
 const EXACTNESS_PREFERENCE_MS: i64 = 5_000;
 /// The age from which users are told why the recovery point does not advance.
@@ -75,12 +77,18 @@ impl MirrorCoordinator {
             && self.stored.partitions.get(name).is_some_and(|one| one.recovery.is_some() && !one.has_transactions)
     }
 
-    pub(super) fn add_pending_sample(&mut self, sample: &SourceSample) {
-        let has_expired =
-            |point: &mut RecoveryPoint| sample.time - *point.outdated_since.get_or_insert(sample.time) > EXPIRATION_MS;
+    /// Counts the time between two consecutive samples toward the recovery point's expiration.
+    pub(super) fn age_recovery_point(&mut self, elapsed_ms: i64) {
+        let has_expired = |point: &mut RecoveryPoint| {
+            point.outdated_ms += elapsed_ms.clamp(0, MAX_SAMPLE_INTERVAL_MS);
+            point.outdated_ms > EXPIRATION_MS
+        };
         if self.stored.recovery_point.take_if(has_expired).is_some() {
             self.stored.partitions.values_mut().for_each(|partition| partition.recovery = None);
         }
+    }
+
+    pub(super) fn add_pending_sample(&mut self, sample: &SourceSample) {
         self.pending.retain(|pending| sample.time - pending.sample.time <= EXPIRATION_MS);
         if !sample.is_consistent {
             return;
@@ -156,7 +164,7 @@ impl MirrorCoordinator {
             partition.recovery = is_covered.then_some(PartitionRecoveryPoint { offset, commits, source_start });
         }
         let SourceSample { time, groups, .. } = sample;
-        self.stored.recovery_point = Some(RecoveryPoint { time, outdated_since: None, groups, has_exact_groups });
+        self.stored.recovery_point = Some(RecoveryPoint { time, outdated_ms: 0, groups, has_exact_groups });
     }
 
     pub(super) fn stale_recovery_point_reason(&self) -> Option<String> {
