@@ -23,6 +23,7 @@ mod cluster {
     mod lag;
     mod leaders;
     mod metadata_publishing;
+    mod mirroring;
     pub(crate) mod nodes;
     mod peer_interception;
     mod reassignment;

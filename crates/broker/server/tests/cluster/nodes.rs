@@ -28,12 +28,15 @@ pub(crate) const SINGLE_NODE_CONFIGS: [(&str, &str); 8] = [
     ("share.coordinator.state.topic.num.partitions", "1"),
 ];
 
-const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
+/// The IDs of a test's first and second cluster.
+const CLUSTER_IDS: [&str; 2] = ["4L6g3nShT-eMCtK--X86sw", "c2Vjb25kLWNsdXN0ZXItaQ"];
 /// Timeout for waits. Generous because the machine may be very busy.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 struct ClusterNode {
+    /// An index into [`CLUSTER_IDS`].
+    cluster: usize,
     node: Option<Node>,
     dir: TempDir,
     client_port: ReservedPort,
@@ -123,6 +126,18 @@ impl Cluster {
         cluster
     }
 
+    /// Starts a cluster with another cluster ID and other topic IDs. Node 1 is its only controller.
+    pub(crate) fn start_second(name: &str, nodes: i32, configs: &[(&'static str, &'static str)]) -> Cluster {
+        let mut cluster =
+            Self::format(name, nodes, QuorumLayout::Static(1), configs, features_at(MetadataVersion::LATEST));
+        for id in 1..=nodes {
+            cluster.node_mut(id).cluster = 1;
+            cluster.replace_disk(id);
+            cluster.start_node(id);
+        }
+        cluster
+    }
+
     /// Formats the nodes without starting them.
     pub(crate) fn format(
         name: &str,
@@ -135,8 +150,15 @@ impl Cluster {
             let dir = TempDir::new_in(Path::new(env!("CARGO_TARGET_TMPDIR")), &format!("{name}-{id}"));
             let (client_port, controller_port) = (ReservedPort::new(), ReservedPort::new());
             let inter_broker_port = ReservedPort::new();
-            let member =
-                ClusterNode { node: None, dir, client_port, controller_port, inter_broker_port, start_count: 0 };
+            let member = ClusterNode {
+                cluster: 0,
+                node: None,
+                dir,
+                client_port,
+                controller_port,
+                inter_broker_port,
+                start_count: 0,
+            };
             member.format(id, initial_directory_id(id), quorum, &features);
             member
         };
@@ -203,7 +225,7 @@ impl Cluster {
         let clock_offset = Arc::clone(&self.clock_offset_ms);
         let member = self.node_mut(id);
         member.start_count += 1;
-        let seed = u64::try_from(id).expect("small") * 1_000 + member.start_count;
+        let seed = u64::try_from(id).expect("small") * 1_000 + member.start_count + member.cluster as u64 * 1_000_000;
         let environment =
             NodeEnvironment { seed, clock: Arc::new(AdvanceableClock(Arc::clone(&real.clock), clock_offset)), ..real };
         member.node = Some(Node::start(startup.config, environment).expect("the node should start"));
@@ -448,7 +470,8 @@ impl ClusterNode {
             levels.into_iter().map(|(name, level)| raft_runtime::feature_level(name, *level)).collect();
         let written = raft_runtime::write_bootstrap(&RealDisk::new(), &self.dir, now, &levels, voters.as_ref());
         written.expect("the bootstrap snapshot should be written");
-        let meta = MetaProperties { cluster_id: CLUSTER_ID.into(), node_id, directory_id: Some(directory_id) };
+        let meta =
+            MetaProperties { cluster_id: CLUSTER_IDS[self.cluster].into(), node_id, directory_id: Some(directory_id) };
         meta.store(&RealDisk::new(), &self.dir).expect("meta.properties");
     }
 }

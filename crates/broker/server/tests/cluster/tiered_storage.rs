@@ -45,7 +45,7 @@ pub(super) fn tiered_storage_configs(store: &Path) -> Vec<(&'static str, &'stati
 /// The config for how long deleted topics can be restored.
 const DELETED_RETENTION_CONFIG: &str = "thalweg.remote.log.deleted.topic.retention.ms";
 
-async fn create_tiered_topic(client: &Client, assignments: BTreeMap<i32, Vec<i32>>, more: &[(&str, &str)]) {
+pub(super) async fn create_tiered_topic(client: &Client, assignments: BTreeMap<i32, Vec<i32>>, more: &[(&str, &str)]) {
     let configs = [
         ("remote.storage.enable", "true"),
         ("segment.bytes", "1048576"),
@@ -58,7 +58,7 @@ async fn create_tiered_topic(client: &Client, assignments: BTreeMap<i32, Vec<i32
 }
 
 /// Produces numbers padded to 1 KB. Each timestamp is `FIRST_TIMESTAMP_MS` plus the number.
-async fn produce_range(client: &Client, values: std::ops::Range<u32>) {
+pub(super) async fn produce_range(client: &Client, values: std::ops::Range<u32>) {
     let producer =
         Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
     for value in values {
