@@ -11,6 +11,10 @@ use protocol::messages::describe_mirrors_response::{
 use protocol::mirror::{CutoverKind, MirrorLag, MirrorOperation};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How long to wait for the coordinator's progress. Mirrors are described without it if the coordinator hangs.
+const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A change to a mirror.
 #[derive(Clone, Debug)]
@@ -94,7 +98,11 @@ impl Admin {
         if first.coordinator_id < 0 || first.mirrors.iter().all(|mirror| mirror.progress.is_some()) {
             return Ok(first.mirrors);
         }
-        let from_coordinator = describe(self.client.channel_to_known_broker(first.coordinator_id).await).await;
+        let from_coordinator =
+            async { describe(self.client.channel_to_known_broker(first.coordinator_id).await).await };
+        let Ok(from_coordinator) = tokio::time::timeout(COORDINATOR_TIMEOUT, from_coordinator).await else {
+            return Ok(first.mirrors);
+        };
         Ok(from_coordinator
             .inspect_err(|error| tracing::debug!(%error, "the mirror coordinator is unavailable"))
             .unwrap_or(first)
