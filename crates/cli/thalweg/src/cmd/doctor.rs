@@ -91,7 +91,7 @@ async fn check_cluster(client: &Client, bootstrap: &str) -> Result<Vec<Finding>,
     let mut findings =
         reachability::check_advertised_listeners(&admin, &client.options().channel.security, bootstrap).await?;
     let is_reached = findings.iter().all(|finding| finding.severity != FindingSeverity::Error);
-    let health = match admin.check_health().await {
+    let health = match admin.check_health_with_mirrors().await {
         Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
             let fix = "run the command as a user with the Describe and DescribeConfigs permissions on the cluster";
             findings.push(Finding::warning("cluster", format!("not checked: {error}"), fix));

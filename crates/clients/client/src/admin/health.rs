@@ -1,6 +1,7 @@
 //! Cluster health checks. Each problem is reported with its cause and a suggested fix.
 
 mod findings;
+mod mirrors;
 mod partitions;
 mod queries;
 
@@ -27,7 +28,7 @@ pub enum HealthSeverity {
     Outage,
     /// A partition has fewer in-sync replicas than `min.insync.replicas`, so it rejects writes with `acks=all`.
     UnderMinIsr,
-    /// Clients are served, but a node or replica needs attention.
+    /// Clients are served, but a node, replica or mirror needs attention.
     Degraded,
     /// Clients are served, and a replica is catching up without help.
     Recovering,
@@ -45,12 +46,12 @@ impl HealthSeverity {
     }
 }
 
-/// A problem with a broker, controller or partition, with its cause and a suggested fix.
+/// A problem with a broker, controller, partition or mirror, with its cause and a suggested fix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HealthProblem {
     /// How serious the problem is.
     pub severity: HealthSeverity,
-    /// The affected entity, such as `broker 3` or `rides-0`.
+    /// The affected entity, such as `broker 3`, `rides-0` or `mirror legacy`.
     pub subject: String,
     /// The topic, if the subject is a partition.
     pub topic: Option<String>,
@@ -137,6 +138,21 @@ impl Admin {
         problems.sort_by_key(|problem| problem.severity);
         let partitions = topics.iter().map(|topic| topic.partitions.len()).sum();
         Ok(ClusterHealth { problems, brokers: facts.serving.len(), topics: topics.len(), partitions, quorum })
+    }
+
+    /// Checks mirrors in addition to [`Admin::check_health`]. Their problems often originate in another cluster, so
+    /// they belong in a report, but should not block an operation such as resizing this one.
+    ///
+    /// # Errors
+    /// Fails if no broker responds.
+    pub async fn check_health_with_mirrors(&self) -> Result<ClusterHealth, Error> {
+        let (health, mirrors) = tokio::join!(self.check_health(), self.describe_mirrors(None));
+        let mut health = health?;
+        // Apache Kafka has no mirrors.
+        let mirrors = mirrors.or_else(|error| if error.is_unsupported() { Ok(Vec::new()) } else { Err(error) })?;
+        health.problems.extend(mirrors.iter().flat_map(mirrors::diagnose));
+        health.problems.sort_by_key(|problem| problem.severity);
+        Ok(health)
     }
 }
 

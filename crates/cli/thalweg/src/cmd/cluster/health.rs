@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 /// The maximum number of findings in text output. The JSON output has no such limit.
 const MAX_LISTED_FINDINGS: usize = 20;
 
-/// Succeeds if all brokers are online, every partition has a leader and is fully replicated, and the controllers are
-/// caught up.
+/// Succeeds if all brokers are online, every partition has a leader and is fully replicated, the controllers are
+/// caught up, and no mirror has a problem.
 pub(super) async fn run(admin: &Admin, format: OutputFormat) -> Result<(), Failure> {
-    let ClusterHealth { problems, brokers, topics, partitions, .. } = admin.check_health().await?;
+    let ClusterHealth { problems, brokers, topics, partitions, .. } = admin.check_health_with_mirrors().await?;
     let sizes = [format_count(brokers, "broker"), format_count(topics, "topic"), format_count(partitions, "partition")];
     let findings = HealthFinding::group(&problems);
     if format == OutputFormat::Json {

@@ -1,6 +1,9 @@
 use super::partitions::ClusterFacts;
 use super::{HealthFinding, HealthProblem, HealthSeverity};
 use crate::metadata::PartitionMetadata;
+use protocol::messages::describe_mirrors_response::{
+    DescribedMirror, MirrorProgress, MirroredPartition, MirroredTopic,
+};
 use protocol::replica_status::{ReplicaCondition, ReplicaProgress, ReplicaStatus};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -99,5 +102,31 @@ fn replica_status_round_trips_and_tolerates_other_versions() {
         assert_eq!(ReplicaStatus::decode(&bytes), Some(status));
         bytes[0] = 100;
         assert_eq!(ReplicaStatus::decode(&bytes), None);
+    }
+}
+
+#[test]
+fn mirror_is_reported_for_problems_and_failures_until_its_cutover() {
+    let report = |state: &'static str, progress| {
+        let mirror = DescribedMirror { name: "dr".into(), state: state.into(), progress, ..Default::default() };
+        HealthFinding::group(&super::mirrors::diagnose(&mirror)).iter().map(HealthFinding::text).collect::<Vec<_>>()
+    };
+    let partitions = (0..).zip(["waiting", "failed", "failed"]).map(|(partition_index, state)| MirroredPartition {
+        partition_index,
+        state: state.into(),
+        reason: "corrupt".into(),
+        ..Default::default()
+    });
+    let topics = vec![MirroredTopic { name: "t".into(), partitions: partitions.collect(), ..Default::default() }];
+    let broken = MirrorProgress { problems: vec!["no source".into()], topics, ..Default::default() };
+    assert_eq!(
+        report("mirroring", Some(broken.clone())),
+        ["has 1 problem (cause: no source)", "has 2 failed partitions (cause: t-1: corrupt)"]
+    );
+    assert!(report("paused", None)[0].ends_with("the mirror coordinator is unavailable"));
+    for (state, progress) in
+        [("mirroring", Some(MirrorProgress::default())), ("failed-over", Some(broken)), ("promoted", None)]
+    {
+        assert!(report(state, progress).is_empty(), "{state}");
     }
 }
