@@ -3,6 +3,9 @@
 
 use crate::messages::describe_mirrors_response::{DescribedMirror, MirrorProgress, MirroredPartition};
 
+/// The topic config under which DescribeConfigs names the mirror that keeps a topic read-only.
+pub const MIRROR_NAME_CONFIG: &str = "thalweg.mirror.name";
+
 macro_rules! named_enum {
     ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident = $text:literal,)+ }) => {
         $(#[$doc])*

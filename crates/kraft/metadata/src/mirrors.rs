@@ -61,7 +61,7 @@ pub struct MirrorLink {
 
 impl MirrorLink {
     /// The read-only topic config under which DescribeConfigs reports [`MirrorLink::mirror`].
-    pub const MIRROR_CONFIG: &str = "thalweg.mirror.name";
+    pub const MIRROR_CONFIG: &str = protocol::mirror::MIRROR_NAME_CONFIG;
     /// The read-only topic config under which DescribeConfigs reports [`MirrorLink::source_topic_id`].
     pub const SOURCE_CONFIG: &str = "thalweg.mirror.source.topic.id";
     const RESERVED_CONFIG: &str = "thalweg.mirror.reserved";

@@ -6,7 +6,8 @@ use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_bytes, format_thousands};
 use cli_common::time::now_ms;
 use cli_common::units::annotate_config_value;
-use client::{Admin, ConfigResource, Isolation, PartitionMetadata, TopicMetadata};
+use client::{Admin, ConfigEntry, ConfigResource, Isolation, PartitionMetadata, TopicMetadata};
+use protocol::mirror::MIRROR_NAME_CONFIG;
 use schema_formats::registry::{RegistryState, SchemaVersion, VersionSelector};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -191,7 +192,13 @@ pub(super) async fn run(
         RegistryState::default()
     });
     for (number, topic) in topics.iter().enumerate() {
-        let overrides = config_overrides(admin, &topic.name).await?;
+        let configs = describe_configs(admin, &topic.name).await?;
+        let mirror = configs
+            .iter()
+            .flatten()
+            .find(|entry| entry.name == MIRROR_NAME_CONFIG)
+            .and_then(|entry| entry.value.clone());
+        let overrides = configs.map(config_overrides);
         let set = overrides.as_deref().unwrap_or_default();
         let is_tiered = set
             .iter()
@@ -203,6 +210,7 @@ pub(super) async fn run(
         match format {
             OutputFormat::Json => {
                 let mut json = topic_to_json(topic, overrides.as_deref(), &stats);
+                json["mirror"] = json!(mirror);
                 json["local_bytes"] = json!((!stats.are_sizes_denied).then_some(on_disks));
                 json["monthly_cost"] = json!({"tiered_storage": in_store, "disks": for_disks});
                 let schemas = latest_schemas(&schemas, &topic.name)
@@ -214,7 +222,7 @@ pub(super) async fn run(
                 if number > 0 {
                     output::print_line("")?;
                 }
-                print_topic(topic, set, &stats)?;
+                print_topic(topic, set, mirror.as_deref(), &stats)?;
                 for (cost, location) in [(in_store, "in tiered storage"), (for_disks, "on the disks of all replicas")] {
                     if let Some(cost) = cost {
                         output::print_line(format_args!("costs {cost:.2} per month {location}"))?;
@@ -233,18 +241,21 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Returns the configs that are set on a topic, or `None` with a warning if the user may not see them.
-async fn config_overrides(admin: &Admin, topic: &str) -> Result<Option<Vec<(String, String)>>, Failure> {
+/// Returns the configs of a topic, or `None` with a warning if the user may not see them.
+async fn describe_configs(admin: &Admin, topic: &str) -> Result<Option<Vec<ConfigEntry>>, Failure> {
     match admin.describe_configs(&ConfigResource::Topic(topic.to_owned())).await {
         Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
             output::print_warning(format_args!("the configs of {topic} are unknown without DescribeConfigs on it"));
             Ok(None)
         }
-        configs => {
-            let set = configs?.into_iter().filter(|entry| entry.source.0 == 1);
-            Ok(Some(set.map(|entry| (entry.name, entry.value.unwrap_or_default())).collect()))
-        }
+        configs => Ok(Some(configs?)),
     }
+}
+
+/// Returns the configs that are set on the topic itself.
+fn config_overrides(configs: Vec<ConfigEntry>) -> Vec<(String, String)> {
+    let set = configs.into_iter().filter(|entry| entry.source.0 == 1);
+    set.map(|entry| (entry.name, entry.value.unwrap_or_default())).collect()
 }
 
 /// Returns the latest key and value schemas of a topic, if any.
@@ -290,6 +301,7 @@ fn topic_to_json<'t>(
 fn print_topic<'t>(
     topic: &'t TopicMetadata,
     configs: &[(String, String)],
+    mirror: Option<&str>,
     stats: &TopicStatistics<'t>,
 ) -> Result<(), Failure> {
     let numbers: Vec<PartitionStatistics> =
@@ -302,6 +314,9 @@ fn print_topic<'t>(
         topic.id,
         output::format_count(count, "partition")
     ))?;
+    if let Some(mirror) = mirror.map(output::sanitize_for_terminal) {
+        output::print_line(format_args!("read-only: mirror {mirror} copies this topic from another cluster"))?;
+    }
     output::print_line(format_summary_line(&numbers))?;
     let [stored, on_disks] = stats.remote_and_local_bytes(&topic.name);
     if stats.remote.keys().any(|(name, _)| *name == topic.name) {
