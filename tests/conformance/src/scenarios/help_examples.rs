@@ -4,7 +4,7 @@ use super::cli_commands::thalweg_binary;
 use super::guide::AUTHORIZER_CONFIGS;
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::harness::ScenarioContext;
-use conformance::node::BrokerKind;
+use conformance::node::{BrokerKind, Node};
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, last_lines, run, run_unchecked};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -23,6 +23,9 @@ const SETUP_COMMANDS: [&str; 10] = [
     "thalweg schema register rides-value ride.avsc",
     r#"sed 's/"Ride"/"Ride","doc":"by car"/' ride.avsc | thalweg schema register rides-value - -t avro"#,
 ];
+/// The source addresses in the examples of `thalweg mirror`, each with a topic to create there.
+const MIRROR_SOURCES: [(&str, &str); 2] =
+    [("kafka.example.com:9092", "clicks"), ("billing.example.com:9093", "billing-invoices")];
 /// The error returned to unauthenticated clients.
 const UNAUTHENTICATED_ERROR: &str = "DELEGATION_TOKEN_REQUEST_NOT_ALLOWED";
 /// The help examples that cannot succeed on this single-node cluster without authentication, each with the error that
@@ -109,6 +112,7 @@ fn run_examples(context: &ScenarioContext<'_>, is_json: bool) -> Result<(), Test
     let mut examples = shell.collect_help_examples("thalweg")?;
     examples.retain(|example| !is_json || is_checked_for_json(example));
     ensure(examples.len() > 70, || format!("only {} examples were found", examples.len()))?;
+    let sources = start_mirror_sources(context, &shell, &mut examples)?;
     let is_of_files = |line: &str| line.starts_with("thalweg storage") || line.contains("server.properties");
     let (of_nodes, of_clients): (Vec<String>, Vec<String>) = examples.into_iter().partition(|line| starts_server(line));
     let (of_files, of_clients): (Vec<String>, Vec<String>) = of_clients.into_iter().partition(|line| is_of_files(line));
@@ -120,6 +124,11 @@ fn run_examples(context: &ScenarioContext<'_>, is_json: bool) -> Result<(), Test
         }
         run_example(&shell, example)?;
         is_ready = preserves_test_data(example);
+    }
+    sources.into_iter().try_for_each(Node::kill)?;
+    for (_, topic) in MIRROR_SOURCES {
+        let write = format!("thalweg topic describe {topic} && echo 21 | thalweg produce {topic}");
+        shell.run_for_stdout(&write).context("writing to a topic that the examples have mirrored and cut over")?;
     }
     write_configuration(context, &shell)?;
     for example in of_files.iter().filter(|line| line.contains("server.properties")) {
@@ -134,6 +143,25 @@ fn run_examples(context: &ScenarioContext<'_>, is_json: bool) -> Result<(), Test
     of_nodes.iter().try_for_each(|example| run_server_example(context, &shell, example))
 }
 
+/// Starts a node for each of [`MIRROR_SOURCES`], and puts its address into the examples.
+fn start_mirror_sources(
+    context: &ScenarioContext<'_>,
+    shell: &Shell,
+    examples: &mut [String],
+) -> Result<Vec<Node>, TestError> {
+    shell.run_for_stdout("echo security.protocol=PLAINTEXT > source.properties")?;
+    let start = |(placeholder, topic): (&str, &str)| {
+        let node = context.launch_config()?.start(context)?;
+        let at = &node.address;
+        shell.run_for_stdout(&format!(
+            "thalweg topic create {topic} -b {at} && seq 1 20 | thalweg produce {topic} -b {at}"
+        ))?;
+        examples.iter_mut().for_each(|example| *example = example.replace(placeholder, at));
+        Ok(node)
+    };
+    MIRROR_SOURCES.into_iter().map(start).collect()
+}
+
 /// Returns false for commands without JSON output, and for those that are too slow to run a second time.
 fn is_checked_for_json(example: &str) -> bool {
     let skipped = ["completion", "man", "demo", "sql"].map(|command| format!("thalweg {command}"));
@@ -143,7 +171,8 @@ fn is_checked_for_json(example: &str) -> bool {
 /// Returns whether an example is known to preserve everything that [`SETUP_COMMANDS`] creates.
 fn preserves_test_data(example: &str) -> bool {
     const SAFE_SUBCOMMANDS: &str = "list describe get cluster token user acl security profile version debug doctor \
-                                    quota bench produce consume offsets verify lag show check diff export completion man";
+                                    quota bench produce consume offsets verify lag show check diff export completion man \
+                                    mirror";
     example.split(' ').skip(1).take(2).any(|word| SAFE_SUBCOMMANDS.split(' ').any(|safe| safe == word))
 }
 

@@ -35,7 +35,7 @@ enum MirrorCommand {
     /// Start copying topics, configs, ACLs and group offsets from another cluster
     #[command(after_help = examples!(
         "thalweg mirror create legacy --source kafka.example.com:9092",
-        "thalweg mirror create billing --source kafka.example.com:9093 --source-config source.properties --topics 'billing-.*'",
+        "thalweg mirror create billing --source billing.example.com:9093 --source-config source.properties",
     ))]
     Create {
         /// A name for the mirror
@@ -60,7 +60,10 @@ enum MirrorCommand {
         partitions: bool,
     },
     /// Change a mirror's settings
-    #[command(alias = "set", after_help = examples!("thalweg mirror alter legacy --throttle 50MiB"))]
+    #[command(alias = "set", after_help = examples!(
+        "thalweg mirror alter legacy --throttle 50MiB",
+        "thalweg mirror alter billing --topics 'billing-.*'",
+    ))]
     Alter {
         /// The mirror
         name: String,
