@@ -239,6 +239,7 @@ pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
     ("console_lists_and_lineage", console::lists::lists_and_lineage_work),
     ("console_lineage_shows_sql_queries", console::lists::lineage_shows_sql_queries),
     ("console_overview_and_group_page", console::overview::overview_and_group_page_work),
+    ("console_shows_mirrors", console::mirrors::mirror_pages_work),
     ("console_manages_kafka_connect", console::connect::manages_connectors),
     ("console_serves_several_clusters", console::clusters::serves_several_clusters),
     ("console_administers_topics_and_the_cluster", console::administration::topic_and_cluster_pages_work),

@@ -19,6 +19,7 @@ const SECTIONS = [
   { path: "lineage", title: "Lineage", icon: "Workflow", key: "l", list: async () => (await import("./pages/lineage.js")).lineage },
   { path: "connect", title: "Connect", icon: "Cable", key: "n", list: async () => (await import("./pages/connect.js")).connect, detail: async () => (await import("./pages/connector.js")).connector },
   { path: "transactions", title: "Transactions", icon: "ArrowLeftRight", key: "x", list: async () => (await import("./pages/transactions.js")).transactions },
+  { path: "mirrors", title: "Mirrors", icon: "Copy", key: "m", list: async () => (await import("./pages/mirrors.js")).mirrors, detail: async () => (await import("./pages/mirror.js")).mirror },
   { path: "cluster", title: "Cluster", icon: "Server", key: "c", list: async () => (await import("./pages/cluster.js")).cluster },
   { path: "access", title: "Security", icon: "Shield", key: "a", list: async () => (await import("./pages/access.js")).access },
 ];

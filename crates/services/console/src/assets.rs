@@ -50,6 +50,8 @@ const ASSETS: &[Asset] = assets! {
     "pages/groups.js",
     "pages/lineage-graph.js",
     "pages/lineage.js",
+    "pages/mirror.js",
+    "pages/mirrors.js",
     "pages/overview-charts.js",
     "pages/overview.js",
     "pages/paged-list.js",

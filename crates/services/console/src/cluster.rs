@@ -24,13 +24,14 @@ pub(crate) async fn get_cluster(ctx: &UserContext) -> HandlerResult {
         let level = |one: &client::FeatureLevel| json!({"name": one.name, "level": one.finalized});
         Value::from(features.iter().filter(|one| one.finalized.is_some()).map(level).collect::<Vec<_>>())
     });
+    let problems = admin.check_health_with_mirrors().await.map(|health| health_problems(&health));
     Ok(ok_json_response(&json!({
         "id": described.cluster_id,
         "brokers": brokers,
         "partitions": partitions().count(),
         "electable": partitions().filter(|one| can_elect_preferred_leader(one)).count(),
         "quorum": value_or_error_json(admin.describe_quorum().await.map(|found| quorum_json(&found))),
-        "problems": value_or_error_json(admin.check_health().await.map(|health| health_problems(&health))),
+        "problems": value_or_error_json(problems),
         "features": value_or_error_json(features),
     })))
 }

@@ -3,6 +3,7 @@
 
 use crate::UserContext;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
+use client::protocol::mirror::MIRROR_NAME_CONFIG;
 use client::{ConfigEntry, ConfigResource, ConfigSource};
 use config::{ConfigDef, DynamicUpdateMode};
 use serde_json::{Value, json};
@@ -25,13 +26,24 @@ pub(crate) async fn topic_configs(ctx: &UserContext, topic: &str) -> Result<Valu
         true => any_broker_configs(ctx).await.unwrap_or_default(),
         false => Vec::new(),
     };
+    let copied = match value_of(&entries, MIRROR_NAME_CONFIG) {
+        Some(mirror) => crate::mirrors::copied_configs(ctx, mirror).await?,
+        None => None,
+    };
     let to_json = |entry: &ConfigEntry| {
         let definition = config::topic_row(&entry.name);
         let default = match needs_broker(entry) {
             true => broker_default(&entry.name, &broker),
             false => inherited_value(entry, &resource).or_else(|| Some(definition?.default?.to_owned())),
         };
-        config_json(entry, &resource, definition, default)
+        let mut json = config_json(entry, &resource, definition, default);
+        if entry.name.starts_with("thalweg.mirror.")
+            || copied.as_ref().is_some_and(|copied| copied.matches(&entry.name))
+        {
+            json["is_mirrored"] = json!(true);
+            json["is_read_only"] = json!(true);
+        }
+        json
     };
     Ok(entries.iter().map(to_json).collect())
 }

@@ -20,6 +20,7 @@ mod groups;
 mod listing;
 mod login;
 mod masking;
+mod mirrors;
 mod offset_reset;
 mod oidc;
 mod overview;

@@ -35,7 +35,7 @@ pub(crate) async fn get_overview(ctx: &UserContext, query: &Query) -> HandlerRes
     if !(0..=MAX_PERIOD_MS).contains(&period_ms) {
         return Err(HttpError::bad_request(format!("`since` must be between 0 and {MAX_PERIOD_MS} ms")));
     }
-    let health = ctx.admin.check_health().await;
+    let health = ctx.admin.check_health_with_mirrors().await;
     if let Err(error) = &health
         && error.is_retriable()
     {
@@ -115,7 +115,9 @@ fn notice_json(weight: &str, subject: &str, text: String, next: String, page: St
 fn health_notices(health: &ClusterHealth) -> Vec<Value> {
     let notice = |finding: &HealthFinding| {
         let severity = if finding.severity == HealthSeverity::Recovering { "warning" } else { "error" };
-        notice_json(severity, &finding.subject, finding.text(), finding.fix.clone(), "/cluster".to_owned())
+        let mirror = finding.subject.strip_prefix("mirror ");
+        let page = mirror.map_or_else(|| "/cluster".to_owned(), |name| format!("/mirrors/{name}"));
+        notice_json(severity, &finding.subject, finding.text(), finding.fix.clone(), page)
     };
     HealthFinding::group(&health.problems).iter().take(cluster::MAX_LISTED_FINDINGS).map(notice).collect()
 }

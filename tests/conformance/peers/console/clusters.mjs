@@ -38,6 +38,8 @@ async function openCluster() {
   await page.getByRole("link", { name: "Connect", exact: true }).click();
   await waitForText("Kafka Connect is not configured");
   await check("connect-setup");
+  await page.getByRole("link", { name: "Mirrors", exact: true }).click();
+  await waitForText("This cluster cannot host mirrors");
 }
 
 async function passwordLogin() {

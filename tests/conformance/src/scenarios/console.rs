@@ -6,6 +6,7 @@ mod browser;
 pub(super) mod clusters;
 pub(super) mod connect;
 pub(super) mod lists;
+pub(super) mod mirrors;
 pub(super) mod overview;
 pub(super) mod schemas;
 pub(super) mod security;

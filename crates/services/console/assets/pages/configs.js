@@ -135,7 +135,9 @@ export function configTable(page, { scope, effect, save }) {
       },
     });
   };
-  const actions = (config) => (config.is_read_only ? badge("static", null, "Can be changed only in the config file, with a restart") : [
+  const readOnlyBadge = (config) =>
+    (config.is_mirrored ? badge("mirrored", null, "Set by a mirror") : badge("static", null, "Can be changed only in the config file, with a restart"));
+  const actions = (config) => (config.is_read_only ? readOnlyBadge(config) : [
     config.is_overridden && button(`Reset ${config.name}`, { icon: "RotateCcw", iconOnly: true, small: true, onclick: () => change(config, true) }),
     button(`Edit ${config.name}`, { icon: "Pencil", iconOnly: true, small: true, onclick: () => change(config, false) }),
   ]);

@@ -75,7 +75,7 @@ function deadLetterInfo({ framework, topic, partition, offset, reason }) {
 }
 
 /** Creates the panel for the records of the topic `name`. `onProduced` is called after the user has written a record. */
-export function recordPanel(page, name, { onClose, onProduced }) {
+export function recordPanel(page, name, { canWrite, onClose, onProduced }) {
   const state = { request: null, record: null, errorMessage: null, formats: {} };
   const set = (changes) => {
     Object.assign(state, changes);
@@ -108,7 +108,7 @@ export function recordPanel(page, name, { onClose, onProduced }) {
       !record.has_hidden && record.key && record.value && button("Delete key", { kind: "danger", icon: "Trash2", small: true, onclick: edit(true) }));
   };
   const body = (record) => [
-    !page.session.read_only && actions(record),
+    canWrite() && actions(record),
     record.kind && h("p", null, badge(record.kind, "info")),
     record.dead_letter && deadLetterInfo(record.dead_letter),
     part("Key", record.key, "no key"),

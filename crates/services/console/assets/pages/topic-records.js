@@ -195,7 +195,7 @@ function deadLetterActions(page, name, results, selection) {
   ];
 }
 
-export function records(page, name) {
+export function records(page, name, state) {
   const search = createSearch(page, name);
   const selection = new Set();
   const show = (record) => {
@@ -204,7 +204,8 @@ export function records(page, name) {
     page.update();
   };
   const onProduced = () => search.isLive || search.start();
-  const panel = recordPanel(page, name, { onClose: () => show(null), onProduced });
+  const canWrite = () => !page.session.read_only && !state.mirror;
+  const panel = recordPanel(page, name, { canWrite, onClose: () => show(null), onProduced });
   const download = (as, label) => button(label, {
     icon: "Download", small: true, download: true, title: "Download all records that match the search",
     href: buildUrl(path("api", "topics", name, "download"), { ...searchParameters(page.query), limit: null, as }),
@@ -213,23 +214,23 @@ export function records(page, name) {
     setQuery(page, { limit: Math.min(RESULTS_MAX, limitOf(page) * 4) });
     search.start();
   };
-  const toolbar = (canWrite) => h("div.card-header", null,
+  const toolbar = () => h("div.card-header", null,
     h("div.tools", null, h("p.muted", { role: "status" }, statusText(search)),
       search.controller && search.progress && !search.isLive && button("Stop", { icon: "Square", small: true, onclick: search.stop })),
-    h("div.actions", null, canWrite && deadLetterActions(page, name, search.results, selection), download("jsonl", "JSON lines"), download("csv", "CSV"),
-      canWrite && button("Produce record", { icon: "Send", small: true, "data-key": "produce", onclick: () => openProduceDialog(page, name, { onProduced }) })));
+    h("div.actions", null, canWrite() && deadLetterActions(page, name, search.results, selection), download("jsonl", "JSON lines"), download("csv", "CSV"),
+      canWrite() && button("Produce record", { icon: "Send", small: true, "data-key": "produce", onclick: () => openProduceDialog(page, name, { onProduced }) })));
   search.start();
   if (page.query.get("open")) panel.open(...page.query.get("open").split(":"));
   return () => {
     const { results, controller, errorMessage } = search;
-    const [isOpen, canWrite] = [Boolean(page.query.get("open")), !page.session.read_only];
+    const isOpen = Boolean(page.query.get("open"));
     const hasMore = !controller && !search.isStopped && results.length >= limitOf(page) && limitOf(page) < RESULTS_MAX;
     return [
       searchForm(page, search),
       errorMessage && callout("bad", errorMessage),
       h("div", { class: isOpen ? "split open" : "split", "data-key": "results" },
-        h("div.card.record-list", null, toolbar(canWrite), progressBar(search),
-          results.length ? resultTable(page, results, canWrite ? selection : null, show) : emptyResults(page, search),
+        h("div.card.record-list", null, toolbar(), progressBar(search),
+          results.length ? resultTable(page, results, canWrite() ? selection : null, show) : emptyResults(page, search),
           hasMore && h("div.more", null, button("Show more", { icon: "ChevronDown", onclick: showMore }))),
         isOpen && panel.view()),
     ];

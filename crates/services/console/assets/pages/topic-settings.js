@@ -128,7 +128,7 @@ function retentionCard(page, name, configs) {
     h("dt", null, label), h("dd", null, h("strong", null, text), badge(config.source, config.is_overridden ? "info" : null)));
   const [policy, time, bytes] = ["cleanup.policy", "retention.ms", "retention.bytes"].map((key) => configs[key]);
   const edit = button("Edit retention", { icon: "Pencil", small: true, onclick: () => openRetentionDialog(page, name, configs) });
-  return card({ title: "Retention", actions: !page.session.read_only && edit },
+  return card({ title: "Retention", actions: !page.session.read_only && ![policy, time, bytes].some((config) => config.is_mirrored) && edit },
     h("dl.figures", null,
       figure("Cleanup policy", policy, policies(policy.value).join(", ") || "none"),
       figure("Retention time", time, formatConfig(time)),

@@ -1,6 +1,6 @@
 // Topic page: its header and key figures, and the Partitions and Consumers tabs.
 
-import { get, path, post, remove } from "../lib/api.js";
+import { buildUrl, get, path, post, remove } from "../lib/api.js";
 import { openDialog } from "../lib/dialog.js";
 import { h, table } from "../lib/dom.js";
 import { UNKNOWN, count, duration, formatLag, plural, size } from "../lib/format.js";
@@ -23,16 +23,17 @@ const TABS = [
 export function topic(page) {
   const name = page.parts[1];
   const current = TABS.find(([key]) => key === page.parts[2]) ?? TABS[0];
-  const state = { topic: null, configs: null, configsError: null };
+  const state = { topic: null, configs: null, configsError: null, mirror: null };
   page.every(5000, async () => {
     state.topic = await get(path("api", "topics", name), {}, page.signal);
     state.configsError = state.topic.configs.error_message ?? null;
     state.configs = state.configsError ? null : state.topic.configs;
+    state.mirror = state.configs?.find((config) => config.name === "thalweg.mirror.name")?.value ?? null;
   });
   const content = current[2](page, name, state);
   const actions = () => [
-    button("Add partitions", { icon: "Plus", onclick: () => openPartitionsDialog(page, state.topic) }),
-    button("Delete topic", { kind: "danger", icon: "Trash2", onclick: () => openDeletionDialog(page, state.topic) }),
+    !state.mirror && button("Add partitions", { icon: "Plus", onclick: () => openPartitionsDialog(page, state.topic) }),
+    button("Delete topic", { kind: "danger", icon: "Trash2", onclick: () => openDeletionDialog(page, state.topic, state.mirror) }),
   ];
   const view = () => [
     pageHeader({
@@ -41,12 +42,19 @@ export function topic(page) {
       badges: state.topic && badges(state),
       actions: state.topic && !page.session.read_only && actions(),
     }),
+    mirrorNotice(name, state.mirror),
     keyFigures(state),
     tabs("Topic tabs",
       TABS.map(([key, label]) => ({ label, href: key ? path("topics", name, key) : path("topics", name), current: key === current[0] }))),
     content(),
   ];
   return { title: name, view };
+}
+
+/** Explains why a mirrored topic is read-only. The container always exists, so that the tab below it keeps its input. */
+function mirrorNotice(name, mirror) {
+  return h("div", { hidden: !mirror }, mirror && callout("info", h("strong", null, "This topic is read-only."),
+    " Mirror ", h("a", { href: buildUrl(path("mirrors", mirror), { topic: name }) }, mirror), " copies its records, partitions and configs from another cluster."));
 }
 
 function badges({ topic, configs }) {
@@ -114,7 +122,7 @@ function openPartitionsDialog(page, { name, partitions }) {
   });
 }
 
-function openDeletionDialog(page, { name, partitions, is_internal: isInternal }) {
+function openDeletionDialog(page, { name, partitions, is_internal: isInternal }, mirror) {
   const effect = ({ records: total, bytes, groups }) => {
     const active = groups.filter(isActive).length;
     return [
@@ -131,6 +139,7 @@ function openDeletionDialog(page, { name, partitions, is_internal: isInternal })
     review: async () => [
       callout("bad", "This deletes the topic with all of its records and committed offsets.",
         isInternal && " It is an internal topic, which a service depends on."),
+      mirror && callout("info", `Mirror ${mirror} will copy the topic again if the source has it, unless you exclude it from the mirror.`),
       await withEstimate(name, { all: true }, effect),
     ],
     submit: async () => {
