@@ -137,6 +137,42 @@ groups:
         annotations:
           summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind on {{ $labels.topic }}"
           description: "`thalweg group lag GROUP` shows whether the group is slow, stalled, abandoned or catching up."
+      # The mirror alerts drop the instance label, so that they continue when the mirror coordinator moves.
+      - alert: ThalwegMirrorFarBehind
+        expr: max by (mirror) (thalweg_mirror_lag_seconds) > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} is {{ $value | humanizeDuration }} behind its source"
+          description: "`thalweg mirror describe {{ $labels.mirror }}` shows whether it is paused, throttled or disconnected."
+      - alert: ThalwegMirrorPartitionsFailed
+        expr: max by (mirror) (thalweg_mirror_failed_partitions) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} has stopped copying {{ $value }} partitions"
+          description: "`thalweg mirror describe {{ $labels.mirror }}` shows the reason and what to do."
+      - alert: ThalwegMirrorIncomplete
+        expr: max by (mirror) (thalweg_mirror_problems) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} cannot copy some topics, group offsets or ACLs"
+          description: "`thalweg mirror describe {{ $labels.mirror }}` lists the problems."
+      - alert: ThalwegMirrorRecoveryPointStale
+        expr: time() - max by (mirror) (thalweg_mirror_recovery_point_timestamp_seconds) > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} has no recent recovery point, so a failover could lose transactions that it has copied"
+          description: "`thalweg mirror describe {{ $labels.mirror }}` shows why the recovery point does not advance."
+      - alert: ThalwegMirrorProgressUnknown
+        expr: max by (mirror) (thalweg_mirror_state{state!~"promoted|failed-over"}) unless on (mirror) thalweg_mirror_problems
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "No broker reports the progress of mirror {{ $labels.mirror }}, so its other alerts cannot fire"
+          description: Check that the topic __thalweg_mirrors has a leader, and that Prometheus scrapes it. A failover needs that broker.
       - alert: ThalwegSlowDisk
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(thalweg_commit_seconds_bucket[5m]))) > 0.5
         for: 10m

@@ -5,7 +5,7 @@ use super::metrics::{http_get, reserve_address};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::external_tools;
 use conformance::harness::{ScenarioContext, workspace_root};
-use conformance::node::{BrokerKind, LaunchConfig};
+use conformance::node::{BrokerKind, LaunchConfig, Node};
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, poll_until, run};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -28,6 +28,7 @@ pub(super) fn dashboard_and_alerts(context: &ScenarioContext<'_>) -> Result<(), 
     let node = with_tls_listener(context, plan)?.with_config("thalweg.metrics.listen", &metrics).start(context)?;
     let cli = Cli { binary: thalweg_binary(context)?, address: node.address.clone() };
     cli.run_for_stdout(&["demo", "--records", "5000", "--bootstrap", &node.address])?;
+    let source = start_mirror(context, &cli)?;
     check_with_promtool(context, &bin, &metrics)?;
 
     let prometheus = start_prometheus(context, &bin, &metrics)?;
@@ -55,7 +56,19 @@ pub(super) fn dashboard_and_alerts(context: &ScenarioContext<'_>) -> Result<(), 
     ensure(rules.contains("ThalwegNodeDown") && !rules.contains("\"lastError\":\""), || rules.clone())?;
     let status = prometheus.0.terminate(CLIENT_DEADLINE)?;
     ensure(status.success(), || format!("Prometheus exited with {status}"))?;
+    source.kill()?;
     node.stop()
+}
+
+/// Starts a source node and mirrors it. Its topic has a transaction, without which no recovery point is reported.
+fn start_mirror(context: &ScenarioContext<'_>, destination: &Cli) -> Result<Node, TestError> {
+    let source = context.launch_config()?.start(context)?;
+    let (cli, records) = (Cli::for_node(context, &source)?, context.path("invoices.txt"));
+    std::fs::write(&records, "paid\n").context(records.display())?;
+    cli.run_for_stdout(&["topic", "create", "invoices"])?;
+    cli.run_with_stdin(&["produce", "invoices", "--transaction"], &records)?;
+    destination.run_for_stdout(&["mirror", "create", "legacy", "--source", &source.address])?;
+    Ok(source)
 }
 
 /// Adds a TLS listener, without which the alerts about certificates have no data.
@@ -75,6 +88,8 @@ fn check_with_promtool(context: &ScenarioContext<'_>, bin: &Path, metrics: &str)
         let file = workspace_root().join("packaging/monitoring").join(file);
         run(Command::new(&promtool).args(["check", label]).arg(file), CLIENT_DEADLINE)?;
     }
+    let rule_tests = workspace_root().join("tests/conformance/peers/alert-tests.yml");
+    run(Command::new(&promtool).args(["test", "rules"]).arg(rule_tests), CLIENT_DEADLINE)?;
     let metrics_file = context.path("metrics.txt");
     std::fs::write(&metrics_file, http_get(metrics, "/metrics")?.1).context(metrics_file.display())?;
     let file = File::open(&metrics_file).context(metrics_file.display())?;
