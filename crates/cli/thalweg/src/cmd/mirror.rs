@@ -246,7 +246,10 @@ async fn create(
     };
     let progress = mirror.progress.clone().unwrap_or_default();
     let (topics, groups) = (format_count(progress.topics.len(), "topic"), format_count(progress.group_count, "group"));
-    let sentence = format!("created mirror {name}: copying {topics} and {groups} from {source}");
+    let sentence = match progress.has_synced_topics {
+        true => format!("created mirror {name}: copying {topics} and {groups} from {source}"),
+        false => format!("created mirror {name}: still starting; `thalweg mirror describe {name}` shows its progress"),
+    };
     output::print_result(format, client::mirror_to_json(&mirror), sentence)?;
     progress.problems.iter().chain(&progress.notes).for_each(output::print_warning);
     Ok(())
