@@ -3,7 +3,7 @@
 //! that it missed, and validates its changes again.
 
 use crate::topic::{SCHEMAS_TOPIC, SchemasTopic};
-use client::{Error, Producer, ProducerOptions, ProducerRecord, TransactionOptions};
+use client::{Error, ErrorCode, Producer, ProducerOptions, ProducerRecord, TransactionOptions};
 use schema_formats::registry::{Record, RegistryChange, RegistryError, RegistryState};
 use serde_json::Value as Json;
 use std::rc::Rc;
@@ -112,7 +112,14 @@ impl Writer {
         if records.is_empty() {
             return Ok(replies);
         }
-        let last = self.write_in_transaction(&records, &replies).await.map_err(|error| error.to_string())?;
+        let last = match self.write_in_transaction(&records, &replies).await {
+            // A mirror keeps the topic read-only, so a retry would fail too.
+            Err(error) if error.code() == Some(ErrorCode::PolicyViolation) => {
+                self.producer = None;
+                return Ok(reject_writes(&self.topic.state(), changes, &error));
+            }
+            written => written.map_err(|error| error.to_string())?,
+        };
         self.topic.wait_for_offset(last + 1).await.map_err(|err| err.message)?;
         self.in_doubt_commit = None;
         Ok(replies)
@@ -157,6 +164,15 @@ fn plan_changes(mut state: RegistryState, changes: &[RegistryChange]) -> (Vec<Re
         }));
     }
     (records, replies)
+}
+
+/// Rejects the changes that need a write. The others, such as registering a known schema, still succeed.
+fn reject_writes(state: &RegistryState, changes: &[RegistryChange], cause: &Error) -> Vec<ChangeResult> {
+    let reply = |change| match state.plan_change(change)? {
+        decision if decision.records.is_empty() => Ok(decision.response),
+        _ => Err(RegistryError::new(42205, format!("the registry is read-only: {cause}"))),
+    };
+    changes.iter().map(reply).collect()
 }
 
 #[expect(
