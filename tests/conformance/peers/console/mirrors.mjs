@@ -90,6 +90,17 @@ async function readOnlyTopic() {
   await waitForText("Partitions of payments");
 }
 
+async function readOnlySchemas() {
+  thalweg(source, "schema register names-value - -t avro", { input: '"string"' });
+  await waitForProgress(({ topics }) => topics.find(({ name }) => name === "_schemas")?.partitions[0].mirrored_end_offset > 0);
+  await page.goto(`${base}/schemas`);
+  await waitForText("Mirror legacy copies these schemas");
+  await ensureNoButtons("Global compatibility");
+  const request = { headers: { "X-Thalweg-Console": "1" }, data: { schema: '"int"' } };
+  const response = await context.request.post(`${base}/api/schemas/subjects/counts-value/versions`, request);
+  ensureIncludes(`${response.status()} ${(await response.json()).error}`, "422 the registry is read-only");
+}
+
 async function failedPartitions() {
   thalweg(source, "topic delete clicks --yes");
   thalweg(source, "topic create clicks --partitions 2");
@@ -115,7 +126,7 @@ async function simulatedResponses() {
   await waitForText("The mirror coordinator is unavailable");
   await check("mirror without a coordinator");
 
-  const [failed] = real.progress.topics;
+  const failed = real.progress.topics.find(({ name }) => name === "clicks");
   const topics = Array.from({ length: 5000 }, (_, index) => ({
     ...failed,
     name: `topic-${index}`,
@@ -154,4 +165,4 @@ async function withoutPermission() {
   await waitForText("You are not allowed to view mirrors");
 }
 
-await run(noMirrors, lag, readOnlyTopic, failedPartitions, simulatedResponses, failover, withoutPermission);
+await run(noMirrors, lag, readOnlyTopic, readOnlySchemas, failedPartitions, simulatedResponses, failover, withoutPermission);

@@ -6,8 +6,11 @@ use crate::query::Query;
 use crate::response::{HttpError, json_integer};
 use crate::{ConsoleService, UserContext};
 use authorizer::Operation;
+use client::Admin;
+use client::protocol::mirror::MIRROR_NAME_CONFIG;
 use schema_formats::registry::{Reference, SchemaVersion, VersionSelector, topic_of};
 use schema_formats::rest::RequiredPermission;
+use schema_registry::SCHEMAS_TOPIC;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,9 +44,19 @@ impl SchemaRequest<'_> {
             "is_complete": is_complete,
             "compatibility": state.compatibility_level(None).name(),
             "mode": state.mode(None).name(),
-            "foreign_registry": self.has_foreign_writer.then_some(FOREIGN_REGISTRY),
+            "foreign_registry": self.foreign_registry().await?,
             "can_configure": self.is_allowed("PUT", &["config"]).await?,
         }))
+    }
+
+    /// Returns an explanation if another registry owns the schemas, on this cluster or at a mirror's source.
+    async fn foreign_registry(&self) -> Result<Option<String>, HttpError> {
+        let admin = Admin::new(self.service.service_client().await?.clone());
+        let mirrors = admin.describe_topic_config(&[SCHEMAS_TOPIC], MIRROR_NAME_CONFIG).await?;
+        Ok(match mirrors.get(SCHEMAS_TOPIC) {
+            Some(mirror) => Some(format!("Mirror {mirror} copies these schemas. Change them at its source.")),
+            None => self.has_foreign_writer.then(|| FOREIGN_REGISTRY.to_owned()),
+        })
     }
 
     /// Returns the topics that the user may describe, and those that use each subject for their keys or values.
@@ -79,7 +92,7 @@ impl SchemaRequest<'_> {
             "compatibility": state.compatibility_level(Some(name)).name(),
             "has_own_compatibility": state.has_own_compatibility_level(name),
             "mode": state.mode(Some(name)).name(),
-            "foreign_registry": self.has_foreign_writer.then_some(FOREIGN_REGISTRY),
+            "foreign_registry": self.foreign_registry().await?,
             "can_register": self.is_allowed("POST", &["subjects", name, "versions"]).await?,
             "can_configure": self.is_allowed("PUT", &["config", name]).await?,
             "can_delete": self.is_allowed("DELETE", &["subjects", name]).await?,
