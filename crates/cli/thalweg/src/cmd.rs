@@ -49,7 +49,7 @@ pub(crate) fn run(args: Args, words: &[OsString]) -> Result<(), Failure> {
         Command::Transaction(command) => client_command(command.connection().verbose, transaction::run(command)),
         Command::User(command) => client_command(command.connection().verbose, user::run(command)),
         Command::Acl(command) => client_command(command.connection().verbose, acl::run(command)),
-        Command::Mirror(args) => client_command(args.connection.verbose, mirror::run(args)),
+        Command::Mirror(command) => client_command(command.connection().verbose, mirror::run(command)),
         Command::Quota(command) => client_command(command.connection().verbose, quota::run(command)),
         Command::Token(command) => client_command(command.connection().verbose, token::run(command)),
         Command::Produce(command) => client_command(command.connection.verbose, produce::run(command)),

@@ -66,8 +66,8 @@ pub(crate) enum Command {
     #[command(subcommand, visible_alias = "acls")]
     Acl(crate::cmd::acl::AclCommand),
     /// Mirror another cluster with its offsets, and cut over to this one
-    #[command(visible_alias = "mirrors")]
-    Mirror(crate::cmd::mirror::MirrorArgs),
+    #[command(subcommand, visible_alias = "mirrors")]
+    Mirror(crate::cmd::mirror::MirrorCommand),
     /// Manage client quotas
     #[command(subcommand, visible_alias = "quotas")]
     Quota(crate::cmd::quota::QuotaCommand),

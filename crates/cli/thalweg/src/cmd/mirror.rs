@@ -22,16 +22,8 @@ use std::time::Duration;
 /// How long `create` waits for the first results before it returns without them.
 const FIRST_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
-#[derive(Args)]
-pub(crate) struct MirrorArgs {
-    #[command(subcommand)]
-    command: MirrorCommand,
-    #[command(flatten)]
-    pub(crate) connection: ConnectionArgs,
-}
-
 #[derive(Subcommand)]
-enum MirrorCommand {
+pub(crate) enum MirrorCommand {
     /// Start copying topics, configs, ACLs and group offsets from another cluster
     #[command(after_help = examples!(
         "thalweg mirror create legacy --source kafka.example.com:9092",
@@ -46,10 +38,15 @@ enum MirrorCommand {
         /// cluster has
         #[arg(long)]
         failback: bool,
+        #[command(flatten)]
+        connection: ConnectionArgs,
     },
     /// List mirrors with their state and lag
     #[command(alias = "ls", after_help = examples!("thalweg mirror list"))]
-    List,
+    List {
+        #[command(flatten)]
+        connection: ConnectionArgs,
+    },
     /// Show a mirror's settings, problems and the lag of each topic
     #[command(aliases = ["show", "get", "status"], after_help = examples!("thalweg mirror describe legacy --partitions"))]
     Describe {
@@ -58,6 +55,8 @@ enum MirrorCommand {
         /// Show each partition
         #[arg(long)]
         partitions: bool,
+        #[command(flatten)]
+        connection: ConnectionArgs,
     },
     /// Change a mirror's settings
     #[command(alias = "set", after_help = examples!(
@@ -72,18 +71,24 @@ enum MirrorCommand {
         /// Restore a setting's default; may be repeated
         #[arg(long, value_name = "NAME")]
         unset: Vec<String>,
+        #[command(flatten)]
+        connection: ConnectionArgs,
     },
     /// Stop copying; the topics stay read-only
     #[command(after_help = examples!("thalweg mirror pause legacy"))]
     Pause {
         /// The mirror
         name: String,
+        #[command(flatten)]
+        connection: ConnectionArgs,
     },
     /// Continue copying, or cancel a cutover that is still waiting
     #[command(after_help = examples!("thalweg mirror resume legacy"))]
     Resume {
         /// The mirror
         name: String,
+        #[command(flatten)]
+        connection: ConnectionArgs,
     },
     /// Wait until the source is idle and nothing is missing, then make the topics writable
     ///
@@ -93,6 +98,8 @@ enum MirrorCommand {
     Promote {
         /// The mirror
         name: String,
+        #[command(flatten)]
+        connection: ConnectionArgs,
     },
     /// Make the topics writable now, and report what may be missing
     #[command(after_help = examples!("thalweg mirror failover billing --dry-run", "thalweg mirror failover billing --yes"))]
@@ -107,6 +114,8 @@ enum MirrorCommand {
         dry_run: bool,
         #[command(flatten)]
         confirm: ConfirmArgs,
+        #[command(flatten)]
+        connection: ConnectionArgs,
     },
     /// Delete a mirror; topics that a cutover has made writable remain
     #[command(alias = "rm", after_help = examples!("thalweg mirror delete legacy"))]
@@ -118,11 +127,29 @@ enum MirrorCommand {
         delete_topics: bool,
         #[command(flatten)]
         confirm: ConfirmArgs,
+        #[command(flatten)]
+        connection: ConnectionArgs,
     },
 }
 
+impl MirrorCommand {
+    pub(crate) fn connection(&self) -> &ConnectionArgs {
+        match self {
+            MirrorCommand::Create { connection, .. }
+            | MirrorCommand::List { connection }
+            | MirrorCommand::Describe { connection, .. }
+            | MirrorCommand::Alter { connection, .. }
+            | MirrorCommand::Pause { connection, .. }
+            | MirrorCommand::Resume { connection, .. }
+            | MirrorCommand::Promote { connection, .. }
+            | MirrorCommand::Failover { connection, .. }
+            | MirrorCommand::Delete { connection, .. } => connection,
+        }
+    }
+}
+
 #[derive(Args)]
-struct SettingArgs {
+pub(crate) struct SettingArgs {
     /// The source's bootstrap addresses, which all brokers of this cluster must be able to reach
     #[arg(long, value_name = "HOST:PORT")]
     source: Option<String>,
@@ -174,7 +201,8 @@ impl SettingArgs {
     }
 }
 
-pub(crate) async fn run(MirrorArgs { command, connection }: MirrorArgs) -> Result<(), Failure> {
+pub(crate) async fn run(command: MirrorCommand) -> Result<(), Failure> {
+    let connection = command.connection().clone();
     let (admin, format) = (Admin::new(connection.connect().await?), connection.output);
     if admin.client().any_channel().await?.broker_versions(protocol::ApiKey::AlterMirror).is_none() {
         return Err(Failure::msg(
@@ -186,16 +214,16 @@ pub(crate) async fn run(MirrorArgs { command, connection }: MirrorArgs) -> Resul
         output::print_result(format, json!({ "name": name, done: true }), format_args!("{done} mirror {name}"))
     };
     match command {
-        MirrorCommand::Create { name, settings, failback } => {
+        MirrorCommand::Create { name, settings, failback, .. } => {
             let mut settings = settings.into_settings()?;
             settings.extend(failback.then(|| ("failback".to_owned(), "true".to_owned())));
             create(&admin, &name, settings, format).await
         }
-        MirrorCommand::List => report::print_list(&admin.describe_mirrors(None).await?, format),
-        MirrorCommand::Describe { name, partitions } => {
+        MirrorCommand::List { .. } => report::print_list(&admin.describe_mirrors(None).await?, format),
+        MirrorCommand::Describe { name, partitions, .. } => {
             report::print_mirror(&find_mirror(&admin, &name).await?, partitions, format)
         }
-        MirrorCommand::Alter { name, settings, unset } => {
+        MirrorCommand::Alter { name, settings, unset, .. } => {
             let set = settings.into_settings()?.into_iter().map(|(name, value)| (name, Some(value)));
             let changes: BTreeMap<_, _> = set.chain(unset.into_iter().map(|name| (name, None))).collect();
             if changes.is_empty() {
@@ -205,7 +233,7 @@ pub(crate) async fn run(MirrorArgs { command, connection }: MirrorArgs) -> Resul
             }
             apply(&name, MirrorChange::Alter(changes), "changed").await
         }
-        MirrorCommand::Pause { name } => {
+        MirrorCommand::Pause { name, .. } => {
             admin.alter_mirror(&name, &MirrorChange::Pause).await?;
             let paused = wait_for_progress(&admin, &name, |progress| {
                 progress.state == MirrorState::Paused.name()
@@ -214,12 +242,12 @@ pub(crate) async fn run(MirrorArgs { command, connection }: MirrorArgs) -> Resul
             let _unconfirmed = tokio::time::timeout(Duration::from_secs(2), paused).await;
             output::print_result(format, json!({ "name": name, "paused": true }), format_args!("paused mirror {name}"))
         }
-        MirrorCommand::Resume { name } => apply(&name, MirrorChange::Resume, "resumed").await,
-        MirrorCommand::Promote { name } => cutover::promote(&admin, &name, &connection).await,
-        MirrorCommand::Failover { name, transactions, dry_run, confirm } => {
+        MirrorCommand::Resume { name, .. } => apply(&name, MirrorChange::Resume, "resumed").await,
+        MirrorCommand::Promote { name, .. } => cutover::promote(&admin, &name, &connection).await,
+        MirrorCommand::Failover { name, transactions, dry_run, confirm, .. } => {
             cutover::fail_over(&admin, &name, transactions, (!dry_run).then_some(confirm), &connection).await
         }
-        MirrorCommand::Delete { name, delete_topics, confirm } => {
+        MirrorCommand::Delete { name, delete_topics, confirm, .. } => {
             if delete_topics {
                 confirm.ask("delete the read-only topics of", "mirror", std::slice::from_ref(&name))?;
             }

@@ -15,7 +15,7 @@ use tokio::time::{Duration, Instant};
 const REPORT_INTERVAL: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(super) enum TransactionPolicy {
+pub(crate) enum TransactionPolicy {
     /// Roll back to the last point at which every transaction was complete
     RecoveryPoint,
     /// Remove nothing; a transaction may be visible in only some of its partitions
