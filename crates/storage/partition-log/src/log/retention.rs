@@ -174,7 +174,7 @@ impl Log {
 
     /// Syncs the producer snapshot at offset `first`, unless a flush has already synced it. Once the segments before
     /// `first` are deleted, recovery can restore their producer state and open transactions only from this snapshot.
-    fn sync_producer_snapshot(&self, first: Offset) -> Result<(), DiskError> {
+    pub(super) fn sync_producer_snapshot(&self, first: Offset) -> Result<(), DiskError> {
         if self.producers.is_empty() || first < self.recovery_point {
             return Ok(());
         }

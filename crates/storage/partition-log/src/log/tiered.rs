@@ -177,13 +177,15 @@ impl Log {
             reason: "the producer snapshot from tiered storage cannot be parsed".into(),
         })?;
         self.truncate_fully(offset)?;
+        // No local batch can rebuild this state after a crash, and without it an abort marker would abort nothing.
+        self.producers = producers;
+        self.store_producers(offset)?;
+        self.sync_producer_snapshot(offset)?;
         self.disk.replace_atomically(&file, epochs_text).map_err(DiskError::context("write", &file))?;
         self.epochs = LeaderEpochs::load(self.disk.as_ref(), &dir)?;
         if self.epochs.truncate_from_end(offset) {
             self.epochs.store(self.disk.as_ref(), &dir)?;
         }
-        self.producers = producers;
-        self.store_producers(offset)?;
         self.tiered_start = Some(log_start).filter(|start| *start < offset);
         Ok(())
     }
