@@ -15,6 +15,16 @@ impl LeaderEpochHistory {
         LeaderEpochHistory(entries)
     }
 
+    /// Parses a `leader-epoch-checkpoint` file: a version, a count, and one line per epoch.
+    #[must_use]
+    pub fn from_checkpoint(text: &[u8]) -> LeaderEpochHistory {
+        let entry = |line: &str| {
+            let (epoch, start) = line.split_once(' ')?;
+            Some((LeaderEpoch(epoch.parse().ok()?), Offset(start.trim().parse().ok()?)))
+        };
+        LeaderEpochHistory(String::from_utf8_lossy(text).lines().skip(2).filter_map(entry).collect())
+    }
+
     /// Returns all entries.
     #[must_use]
     pub fn entries(&self) -> &[(LeaderEpoch, Offset)] {

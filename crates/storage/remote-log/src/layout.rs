@@ -12,7 +12,7 @@ mod names;
 pub use chunks::{ChunkIndex, compress_chunk, open_chunk};
 pub use indexes::{IndexKind, Indexes};
 pub use manifest::{Encryption, Manifest};
-pub use names::{custom_metadata_referencing, object_key};
+pub use names::{SegmentDirectory, custom_metadata_referencing, is_read_only, object_key};
 
 /// Suffixes of a segment's objects, in upload order.
 pub const SUFFIXES: [&str; 3] = [LOG_SUFFIX, INDEXES_SUFFIX, MANIFEST_SUFFIX];
@@ -32,8 +32,11 @@ pub enum ObjectDecodeError {
     /// A chunk cannot be decoded.
     #[error("a chunk is corrupt: {0}")]
     Chunk(String),
+    /// An object that is not part of a segment, such as a backup, cannot be decoded.
+    #[error("the object is corrupt: {0}")]
+    Document(&'static str),
     /// The segment was encrypted with a key pair that this node does not have.
-    #[error("the remote segment is encrypted with key {0}, which this node does not have")]
+    #[error("the object is encrypted with key {0}, which this node does not have")]
     Encrypted(String),
 }
 

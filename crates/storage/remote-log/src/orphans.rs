@@ -6,7 +6,9 @@
 //! uploading a segment that the new leader has abandoned, or the store may keep an object that it reported as deleted.
 //!
 //! An object that the metadata never mentioned is not an orphan. It may belong to another cluster and is left alone.
+//! The objects of a read-only segment are left alone for the same reason.
 
+use crate::layout::is_read_only;
 use crate::{RemoteLogMetadataEvent, SegmentState, TopicIdPartition};
 use std::collections::BTreeSet;
 use types::Uuid;
@@ -24,6 +26,7 @@ impl OrphanDetector {
     pub fn apply(&mut self, tp: &TopicIdPartition, event: &RemoteLogMetadataEvent) {
         let key = |id| (id, tp.topic_id, tp.partition);
         match event {
+            RemoteLogMetadataEvent::SegmentAdded(segment) if is_read_only(segment) => {}
             RemoteLogMetadataEvent::SegmentAdded(segment) => drop(self.live_segments.insert(key(segment.id))),
             RemoteLogMetadataEvent::SegmentUpdated { id, state: SegmentState::DeleteFinished, .. }
                 if self.live_segments.remove(&key(*id)) =>
@@ -54,10 +57,24 @@ fn parse_segment_id(name: &str) -> Option<Uuid> {
 #[cfg(test)]
 mod tests {
     use super::OrphanDetector;
-    use crate::layout::object_key;
+    use crate::layout::{SegmentDirectory, object_key};
     use crate::remote_log::tests::{segment, state_change_event};
     use crate::{RemoteLogMetadataEvent, SegmentState, TopicIdPartition};
     use types::Uuid;
+
+    #[test]
+    fn objects_of_a_deleted_read_only_segment_are_not_orphans() {
+        let tp = TopicIdPartition { topic: "rides".to_owned(), topic_id: Uuid(1), partition: 0 };
+        for is_read_only in [false, true] {
+            let (mut restored, mut detector) = (segment(1, (0, 9), &[(0, 0)]), OrphanDetector::default());
+            let directory = SegmentDirectory { is_read_only, ..SegmentDirectory::for_uploads(&tp) };
+            restored.custom_metadata = Some(directory.custom_metadata(&restored));
+            assert_eq!(SegmentDirectory::of_segment(&tp, &restored), directory);
+            detector.apply(&tp, &RemoteLogMetadataEvent::SegmentAdded(restored.clone()));
+            detector.apply(&tp, &state_change_event(1, SegmentState::DeleteFinished));
+            assert_eq!(detector.is_orphan(&object_key("", &tp, &restored, "log")), !is_read_only);
+        }
+    }
 
     #[test]
     fn only_objects_of_deleted_segments_are_orphans() {

@@ -58,6 +58,23 @@ pub enum RemoteLogMetadataEvent {
     },
 }
 
+impl RemoteLogMetadataEvent {
+    /// Returns the events with which a partition adopts a segment that is already in the store. The segment's custom
+    /// metadata must locate its objects. Applying the events again has no effect.
+    #[must_use]
+    pub fn adoption(segment: RemoteSegment, now: Timestamp) -> [RemoteLogMetadataEvent; 2] {
+        let finished = RemoteLogMetadataEvent::SegmentUpdated {
+            id: segment.id,
+            broker: segment.broker,
+            event_time: now,
+            custom_metadata: segment.custom_metadata.clone(),
+            state: SegmentState::CopyFinished,
+        };
+        let started = RemoteSegment { updated_at: now, state: SegmentState::CopyStarted, ..segment };
+        [RemoteLogMetadataEvent::SegmentAdded(started), finished]
+    }
+}
+
 /// State of the deletion of a partition's remote segments. The discriminants match Kafka's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(i8)]

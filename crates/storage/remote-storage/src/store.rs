@@ -1,6 +1,7 @@
 //! Uploads, reads and deletes the objects of remote segments in one object store.
 
 mod check;
+mod documents;
 mod read_back;
 
 pub use check::{CHECK_DIR_PREFIX, CheckStep, STORE_STATUS_CONFIG, StoreCheckError};
@@ -162,7 +163,7 @@ impl RemoteSegmentStore {
     }
 
     /// Sleeps until `bytes`, and what other uploads sent before them, fit within `bytes_per_second`.
-    async fn throttle(&self, bytes: u64, bytes_per_second: u64) {
+    pub async fn throttle(&self, bytes: u64, bytes_per_second: u64) {
         let time = self.upload_throttle.lock().record(Instant::now(), bytes, bytes_per_second);
         if time > Duration::from_millis(1) {
             tokio::time::sleep(time).await;
@@ -306,12 +307,7 @@ impl RemoteSegmentStore {
         tp: &TopicIdPartition,
         segment: &RemoteSegment,
     ) -> Result<Manifest, RemoteStorageError> {
-        let key = object_key(&self.settings.prefix, tp, segment, layout::MANIFEST_SUFFIX);
-        let read = async {
-            self.backend.objects.get(&parse_object_path(&key)?).await?.bytes().await.map_err(RemoteStorageError::from)
-        };
-        let manifest = Manifest::from_json(&with_timeout(read).await?);
-        manifest.map_err(|source| RemoteStorageError::Corrupt { key, source })
+        self.fetch_manifest_by_key(object_key(&self.settings.prefix, tp, segment, layout::MANIFEST_SUFFIX)).await
     }
 
     /// Fetches and decrypts a chunk or an index, given as a `range` in one of the segment's objects.
@@ -329,16 +325,16 @@ impl RemoteSegmentStore {
         let key = object_key(&self.settings.prefix, segment_ref.0, segment_ref.1, suffix);
         let stored = self.fetch_range(&key, range).await?;
         let Some(encryption) = &manifest.encryption else { return Ok(stored) };
-        let plain = match &self.keys {
-            Some(keys) => match keys.cipher_for_segment(encryption).await {
-                Ok(cipher) => self.compute(move || cipher.decrypt(&stored)).await?,
-                Err(error) => Err(error),
-            },
-            None => {
-                Err(ObjectDecodeError::Encrypted(encryption.data_key.split(':').next().unwrap_or_default().to_owned()))
-            }
+        let plain = match self.cipher(encryption).await {
+            Ok(cipher) => self.compute(move || cipher.decrypt(&stored)).await?,
+            Err(error) => Err(error),
         };
         plain.map(Bytes::from).map_err(|source| RemoteStorageError::Corrupt { key, source })
+    }
+
+    async fn cipher(&self, encryption: &Encryption) -> Result<Arc<Cipher>, ObjectDecodeError> {
+        let key_pair = || encryption.data_key.split(':').next().unwrap_or_default().to_owned();
+        self.keys.as_ref().ok_or_else(|| ObjectDecodeError::Encrypted(key_pair()))?.cipher_for_segment(encryption).await
     }
 
     async fn fetch_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, RemoteStorageError> {
@@ -361,6 +357,7 @@ impl RemoteSegmentStore {
     }
 
     /// Deletes a remote segment. Missing objects are ignored, because an earlier attempt may have deleted them.
+    /// Does nothing if the segment is read-only, because its objects belong to another cluster.
     ///
     /// # Errors
     ///
@@ -370,6 +367,9 @@ impl RemoteSegmentStore {
         tp: &TopicIdPartition,
         segment: &RemoteSegment,
     ) -> Result<(), RemoteStorageError> {
+        if layout::is_read_only(segment) {
+            return Ok(());
+        }
         // Delete the manifest first, so that the remaining objects are not mistaken for a complete segment.
         let keys = layout::SUFFIXES.iter().rev().map(|suffix| object_key(&self.settings.prefix, tp, segment, suffix));
         self.delete_objects(keys).await?;
@@ -430,7 +430,11 @@ impl RemoteSegmentStore {
 
     /// Lists the objects whose keys start with `prefix`. The store does the filtering, because the bucket may hold many
     /// other objects, and its policy may allow listing only this prefix.
-    async fn list_prefix(&self, prefix: &str) -> Result<Vec<(String, u64)>, RemoteStorageError> {
+    ///
+    /// # Errors
+    ///
+    /// Fails if a request to the object store fails.
+    pub async fn list_prefix(&self, prefix: &str) -> Result<Vec<(String, u64)>, RemoteStorageError> {
         let prefix = prefix.trim_start_matches('/');
         let key_and_size = |object: ObjectMeta| (object.location.to_string(), object.size);
         let mut listed: Vec<(String, u64)> = Vec::new();

@@ -3,12 +3,13 @@
 use super::chunks::{ChunkIndex, StoredChunkSizes, last_chunk_size};
 use super::indexes::IndexRanges;
 use super::{IndexKind, ObjectDecodeError};
-use crate::{RemoteSegment, TopicIdPartition};
+use crate::{RemoteSegment, SegmentState, TopicIdPartition};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::ops::Range;
+use types::{LeaderEpoch, NodeId, Offset, Timestamp};
 
 /// Maximum decompressed size of a manifest's chunk size list. Allows for a 2 GiB segment in 1 KiB chunks.
 const MAX_SIZE_LIST_BYTES: usize = 16 << 20;
@@ -24,7 +25,7 @@ pub struct Manifest {
     pub is_compressed: bool,
     /// The encryption parameters, if the objects are encrypted.
     pub encryption: Option<Encryption>,
-    /// A copy of the segment's remote log metadata. Informational only; no code reads it.
+    /// A copy of the segment's remote log metadata. Only a cluster restore reads it.
     pub metadata: Value,
 }
 
@@ -109,6 +110,30 @@ impl Manifest {
     #[must_use]
     pub fn index_range(&self, kind: IndexKind) -> Option<Range<u64>> {
         self.indexes.range_of(kind)
+    }
+
+    /// Returns the uploaded segment that this manifest describes, without custom metadata. Returns `None` if the
+    /// manifest has no valid copy of the segment's metadata.
+    #[must_use]
+    pub fn segment(&self) -> Option<RemoteSegment> {
+        let number = |name: &str| self.metadata[name].as_i64();
+        let epochs = self.metadata["segmentLeaderEpochs"].as_object()?.iter();
+        let epochs = epochs.map(|(epoch, start)| Some((LeaderEpoch(epoch.parse().ok()?), Offset(start.as_i64()?))));
+        let mut epochs = epochs.collect::<Option<Vec<_>>>()?;
+        epochs.sort_unstable();
+        Some(RemoteSegment {
+            id: self.metadata["remoteLogSegmentId"]["id"].as_str()?.parse().ok()?,
+            first_offset: Offset(number("startOffset")?),
+            last_offset: Offset(number("endOffset")?),
+            broker: NodeId(number("brokerId")?.try_into().ok()?),
+            max_timestamp: Timestamp(number("maxTimestampMs")?),
+            updated_at: Timestamp(number("eventTimestampMs")?),
+            epochs,
+            bytes: self.chunks.file_bytes.try_into().ok()?,
+            custom_metadata: None,
+            state: SegmentState::CopyFinished,
+            has_aborted: self.indexes.aborted.is_some(),
+        })
     }
 
     /// Serializes the manifest.

@@ -5,11 +5,59 @@
 
 use crate::{RemoteSegment, TopicIdPartition};
 use protocol::wire::{DecodeError, Reader, Sink, UnknownTags, Writer};
+use serde::{Deserialize, Serialize};
 
 /// Tag of the custom metadata field that holds the object key prefix. Tag 0 is taken, because Aiven's tiered storage
 /// plugin uses it for the segment's stored size.
 const PREFIX_FIELD_TAG: u32 = 1;
 const KEY_FIELD_TAG: u32 = 2;
+/// Tag of Thalweg's own field, an empty string that marks the objects as another cluster's.
+const READ_ONLY_FIELD_TAG: u32 = 100;
+
+/// A directory that holds remote segments of one partition. A restored partition has several.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct SegmentDirectory {
+    /// The key prefix, or `None` for the cluster's configured prefix.
+    pub prefix: Option<String>,
+    /// The path after the prefix, including the final `/`.
+    pub path: String,
+    /// Whether the objects belong to another cluster, and must never be deleted.
+    pub is_read_only: bool,
+}
+
+impl SegmentDirectory {
+    /// Returns the directory to which a partition uploads its segments.
+    #[must_use]
+    pub fn for_uploads(TopicIdPartition { topic, topic_id, partition }: &TopicIdPartition) -> SegmentDirectory {
+        SegmentDirectory { prefix: None, path: format!("{topic}-{topic_id}/{partition}/"), is_read_only: false }
+    }
+
+    /// Returns the directory of a segment.
+    #[must_use]
+    pub fn of_segment(tp: &TopicIdPartition, segment: &RemoteSegment) -> SegmentDirectory {
+        let ObjectKeyFields { prefix, key, is_read_only } = ObjectKeyFields::from_segment(segment);
+        let mut path = key.unwrap_or_else(|| key_stem(tp, segment));
+        path.truncate(path.rfind('/').map_or(0, |slash| slash + 1));
+        SegmentDirectory { prefix, path, is_read_only }
+    }
+
+    /// Returns the custom metadata that locates `segment` in this directory.
+    #[must_use]
+    pub fn custom_metadata(&self, segment: &RemoteSegment) -> Box<[u8]> {
+        let (prefix, key) = (self.prefix.clone(), Some(self.key_stem(segment)));
+        ObjectKeyFields { prefix, key, is_read_only: self.is_read_only }.encode()
+    }
+
+    fn key_stem(&self, segment: &RemoteSegment) -> String {
+        format!("{}{:020}-{}", self.path, segment.first_offset.0, segment.id)
+    }
+}
+
+/// Returns whether a segment's objects belong to another cluster, and must never be deleted.
+#[must_use]
+pub fn is_read_only(segment: &RemoteSegment) -> bool {
+    ObjectKeyFields::from_segment(segment).is_read_only
+}
 
 /// The custom metadata fields that determine a segment's object keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -18,6 +66,7 @@ struct ObjectKeyFields {
     prefix: Option<String>,
     /// The object key without its suffix.
     key: Option<String>,
+    is_read_only: bool,
 }
 
 impl ObjectKeyFields {
@@ -31,6 +80,7 @@ impl ObjectKeyFields {
         let mut named = ObjectKeyFields::default();
         let mut reader = Reader::new(bytes);
         reader.tagged(&mut UnknownTags::default(), |reader, tag| {
+            named.is_read_only |= tag == READ_ONLY_FIELD_TAG;
             let field = match tag {
                 PREFIX_FIELD_TAG => &mut named.prefix,
                 KEY_FIELD_TAG => &mut named.key,
@@ -43,10 +93,12 @@ impl ObjectKeyFields {
     }
 
     fn encode(&self) -> Box<[u8]> {
-        let fields: Vec<(u32, &String)> = [(PREFIX_FIELD_TAG, &self.prefix), (KEY_FIELD_TAG, &self.key)]
-            .into_iter()
-            .filter_map(|(tag, text)| Some((tag, text.as_ref()?)))
-            .collect();
+        let read_only = self.is_read_only.then(String::new);
+        let fields: Vec<(u32, &String)> =
+            [(PREFIX_FIELD_TAG, &self.prefix), (KEY_FIELD_TAG, &self.key), (READ_ONLY_FIELD_TAG, &read_only)]
+                .into_iter()
+                .filter_map(|(tag, text)| Some((tag, text.as_ref()?)))
+                .collect();
         let mut writer = Writer::default();
         writer.uvarint(fields.len() as u32);
         for (tag, text) in fields {
@@ -62,7 +114,7 @@ impl ObjectKeyFields {
 /// Returns the key of one of a segment's objects. `prefix` is prepended verbatim.
 #[must_use]
 pub fn object_key(prefix: &str, tp: &TopicIdPartition, segment: &RemoteSegment, suffix: &str) -> String {
-    let ObjectKeyFields { prefix: custom_prefix, key } = ObjectKeyFields::from_segment(segment);
+    let ObjectKeyFields { prefix: custom_prefix, key, .. } = ObjectKeyFields::from_segment(segment);
     let key = key.unwrap_or_else(|| key_stem(tp, segment));
     format!("{}{key}.{suffix}", custom_prefix.as_deref().unwrap_or(prefix))
 }
@@ -75,8 +127,8 @@ pub fn custom_metadata_referencing(tp: &TopicIdPartition, segment: &RemoteSegmen
     ObjectKeyFields { key: Some(named.key.unwrap_or_else(|| key_stem(tp, segment))), ..named }.encode()
 }
 
-fn key_stem(TopicIdPartition { topic, topic_id, partition }: &TopicIdPartition, segment: &RemoteSegment) -> String {
-    format!("{topic}-{topic_id}/{partition}/{:020}-{}", segment.first_offset.0, segment.id)
+fn key_stem(tp: &TopicIdPartition, segment: &RemoteSegment) -> String {
+    SegmentDirectory::for_uploads(tp).key_stem(segment)
 }
 
 #[cfg(test)]
@@ -91,7 +143,10 @@ mod tests {
     #[test]
     fn custom_metadata_written_by_aiven_plugin_is_parsed() {
         let bytes = [2, 0, 2, 200, 1, 2, 4, 4, b'f', b'o', b'o'];
-        assert_eq!(ObjectKeyFields::decode(&bytes), Ok(ObjectKeyFields { prefix: None, key: Some("foo".to_owned()) }));
+        assert_eq!(
+            ObjectKeyFields::decode(&bytes),
+            Ok(ObjectKeyFields { prefix: None, key: Some("foo".to_owned()), is_read_only: false })
+        );
     }
 
     #[test]

@@ -65,6 +65,7 @@ fn manifests_and_indexes_match_aiven_plugin() {
         let manifest = Manifest::new(&tp, &segment, ChunkIndex::fixed_size(chunk_bytes, 3044, 0), ranges.clone());
         assert_eq!(parse_json(&manifest.to_json()), parse_json(expected));
         assert_eq!(Manifest::from_json(expected).unwrap(), manifest);
+        assert_eq!(manifest.segment(), Some(RemoteSegment { state: SegmentState::CopyFinished, ..segment.clone() }));
     }
     let none = Manifest::new(&tp, &segment, ChunkIndex::fixed_size(1024, 3044, 0), Indexes::default().concatenate().1);
     let written = parse_json(&none.to_json());

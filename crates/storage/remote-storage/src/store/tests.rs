@@ -293,6 +293,33 @@ fn encryption_settings(id: &str, active: Option<&str>) -> EncryptionSettings {
 }
 
 #[test]
+fn document_is_encrypted_and_never_read_with_other_contents() {
+    block_on(async {
+        let scratch = TempDir::new("stores");
+        let with =
+            |encryption| open_store_and_reader(StoreSettings { encryption, ..StoreSettings::for_dir(&*scratch) });
+        let (plain, encrypting) = (with(None).0, with(Some(encryption_settings("new", Some("new")))).0);
+        let write = async |store: &RemoteSegmentStore| {
+            store.put_document("doc", b"a secret", &store.generate_data_key().unwrap()).await.unwrap();
+            assert_eq!(store.get_document("doc").await.unwrap(), b"a secret");
+            std::fs::read(scratch.join("doc")).unwrap()
+        };
+        assert!(!String::from_utf8_lossy(&write(&encrypting).await).contains("secret"));
+        assert!(plain.get_document("doc").await.unwrap_err().to_string().contains("encrypted with key new"));
+        let stored = write(&plain).await;
+        assert!(String::from_utf8_lossy(&stored).contains("secret"));
+        for at in 0..stored.len() {
+            let mut flipped = stored.clone();
+            flipped[at] ^= 1;
+            for damaged in [&flipped[..], &stored[..at]] {
+                std::fs::write(scratch.join("doc"), damaged).unwrap();
+                assert!(matches!(plain.get_document("doc").await, Err(RemoteStorageError::Corrupt { .. })), "{at}");
+            }
+        }
+    });
+}
+
+#[test]
 fn encrypted_segment_is_readable_only_with_its_key_pair() {
     block_on(async {
         for compression_enabled in [false, true] {

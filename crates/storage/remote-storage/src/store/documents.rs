@@ -1,0 +1,102 @@
+//! Documents: objects that are written and read whole, such as cluster backups.
+//!
+//! A document is one line of JSON with its size, checksum and encrypted data key, followed by its contents, which are
+//! compressed with zstd and then encrypted.
+
+use super::{DataKey, RemoteSegmentStore, RemoteStorageError, parse_object_path, with_timeout};
+use crate::settings::Backend;
+use bytes::Bytes;
+use object_store::ObjectStoreExt;
+use remote_log::layout::{self, Encryption, Manifest, ObjectDecodeError};
+
+/// The maximum size of a document, both stored and decoded.
+const MAX_DOCUMENT_BYTES: usize = 256 << 20;
+
+impl DataKey {
+    /// The key for a document that every cluster must be able to read, whatever its key pairs.
+    pub const UNENCRYPTED: DataKey = DataKey(None);
+}
+
+impl RemoteSegmentStore {
+    /// Returns the bucket, container or directory, without credentials or the key prefix.
+    #[must_use]
+    pub fn location(&self) -> String {
+        match &self.settings.backend {
+            Backend::FileSystem(root) => root.display().to_string(),
+            Backend::S3 { bucket, .. } => format!("s3://{bucket}"),
+            Backend::Azure { container, .. } => format!("azure://{container}"),
+            Backend::Gcs { bucket, .. } => format!("gs://{bucket}"),
+        }
+    }
+
+    /// Writes a document, and returns its stored size in bytes. `key` includes the key prefix.
+    ///
+    /// # Errors
+    ///
+    /// Fails on an object store error, or if `contents` exceeds 256 MiB.
+    pub async fn put_document(
+        &self,
+        key: &str,
+        contents: &[u8],
+        data_key: &DataKey,
+    ) -> Result<u64, RemoteStorageError> {
+        let failed = |reason: String| RemoteStorageError::Unavailable(format!("cannot write {key}: {reason}"));
+        if contents.len() > MAX_DOCUMENT_BYTES {
+            return Err(failed(format!("it has {} bytes, and the limit is {MAX_DOCUMENT_BYTES}", contents.len())));
+        }
+        let mut body = layout::compress_chunk(contents).map_err(|error| failed(error.to_string()))?;
+        if let Some((_, cipher)) = &data_key.0 {
+            body = cipher.encrypt(&body).map_err(failed)?;
+        }
+        let encryption = data_key.0.as_ref().map(|(encryption, _)| encryption);
+        let header = serde_json::json!([contents.len(), record::crc32c(&body), encryption]);
+        let object = [format!("{header}\n").into_bytes(), body].concat();
+        let bytes = object.len() as u64;
+        self.put_object(key, object.into()).await.map(|()| bytes)
+    }
+
+    /// Reads a document. `key` includes the key prefix.
+    ///
+    /// # Errors
+    ///
+    /// Fails on an object store error, if the document is missing or corrupt, or if this node lacks its key pair.
+    pub async fn get_document(&self, key: &str) -> Result<Vec<u8>, RemoteStorageError> {
+        let decoded = self.decode_document(&self.get_object(key).await?).await;
+        decoded.map_err(|source| RemoteStorageError::Corrupt { key: key.to_owned(), source })
+    }
+
+    /// Fetches the segment manifest with this key, which includes the key prefix.
+    ///
+    /// # Errors
+    ///
+    /// Fails on an object store error, or if the manifest is missing or corrupt.
+    pub async fn fetch_manifest_by_key(&self, key: String) -> Result<Manifest, RemoteStorageError> {
+        let manifest = Manifest::from_json(&self.get_object(&key).await?);
+        manifest.map_err(|source| RemoteStorageError::Corrupt { key, source })
+    }
+
+    async fn get_object(&self, key: &str) -> Result<Bytes, RemoteStorageError> {
+        with_timeout(async {
+            let found = self.backend.objects.get(&parse_object_path(key)?).await?;
+            if found.meta.size > MAX_DOCUMENT_BYTES as u64 {
+                let source = ObjectDecodeError::Document("it is too large");
+                return Err(RemoteStorageError::Corrupt { key: key.to_owned(), source });
+            }
+            Ok(found.bytes().await?)
+        })
+        .await
+    }
+
+    async fn decode_document(&self, object: &[u8]) -> Result<Vec<u8>, ObjectDecodeError> {
+        let mut parts = object.splitn(2, |byte| *byte == b'\n');
+        let header = serde_json::from_slice::<(usize, u32, Option<Encryption>)>(parts.next().unwrap_or_default());
+        let header = header.ok().filter(|(len, ..)| *len <= MAX_DOCUMENT_BYTES);
+        let (len, checksum, encryption) = header.ok_or(ObjectDecodeError::Document("its header is invalid"))?;
+        let body = parts.next().filter(|body| record::crc32c(body) == checksum);
+        let body = body.ok_or(ObjectDecodeError::Document("its checksum does not match"))?;
+        match encryption {
+            Some(encryption) => layout::open_chunk(&self.cipher(&encryption).await?.decrypt(body)?, len),
+            None => layout::open_chunk(body, len),
+        }
+    }
+}
