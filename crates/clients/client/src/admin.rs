@@ -3,6 +3,7 @@
 
 mod acl_roles;
 mod acls;
+mod backup;
 mod broker_status;
 mod cluster;
 mod configs;

@@ -196,6 +196,14 @@ pub enum ApiKey {
     AlterMirrorTopics = 20002,
     /// SyncMirrorReplicas.
     SyncMirrorReplicas = 20003,
+    /// ClusterBackup.
+    ClusterBackup = 20010,
+    /// PrepareBackup.
+    PrepareBackup = 20011,
+    /// RestorePartition.
+    RestorePartition = 20012,
+    /// RestoreMetadata.
+    RestoreMetadata = 20013,
 }
 
 impl ApiKey {
@@ -296,6 +304,10 @@ impl ApiKey {
         ApiKey::DescribeMirrors,
         ApiKey::AlterMirrorTopics,
         ApiKey::SyncMirrorReplicas,
+        ApiKey::ClusterBackup,
+        ApiKey::PrepareBackup,
+        ApiKey::RestorePartition,
+        ApiKey::RestoreMetadata,
     ];
 
     /// Returns the API with this key, or `None` if it is unknown.
@@ -397,6 +409,10 @@ impl ApiKey {
             20001 => Some(ApiKey::DescribeMirrors),
             20002 => Some(ApiKey::AlterMirrorTopics),
             20003 => Some(ApiKey::SyncMirrorReplicas),
+            20010 => Some(ApiKey::ClusterBackup),
+            20011 => Some(ApiKey::PrepareBackup),
+            20012 => Some(ApiKey::RestorePartition),
+            20013 => Some(ApiKey::RestoreMetadata),
             _ => None,
         }
     }
@@ -1365,6 +1381,46 @@ impl ApiKey {
                 broker: true,
                 controller: false,
                 forwardable: false,
+                cluster_action: true,
+            },
+            ApiKey::ClusterBackup => Row {
+                name: "ClusterBackup",
+                low: 0,
+                high: 0,
+                flexible: 0,
+                broker: true,
+                controller: false,
+                forwardable: false,
+                cluster_action: false,
+            },
+            ApiKey::PrepareBackup => Row {
+                name: "PrepareBackup",
+                low: 0,
+                high: 0,
+                flexible: 0,
+                broker: true,
+                controller: false,
+                forwardable: false,
+                cluster_action: true,
+            },
+            ApiKey::RestorePartition => Row {
+                name: "RestorePartition",
+                low: 0,
+                high: 0,
+                flexible: 0,
+                broker: true,
+                controller: false,
+                forwardable: false,
+                cluster_action: true,
+            },
+            ApiKey::RestoreMetadata => Row {
+                name: "RestoreMetadata",
+                low: 0,
+                high: 0,
+                flexible: 0,
+                broker: true,
+                controller: true,
+                forwardable: true,
                 cluster_action: true,
             },
         }
