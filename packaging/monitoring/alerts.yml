@@ -99,6 +99,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot use its object store, so its disks may fill"
           description: "`thalweg doctor` shows the store's response."
+      - alert: ThalwegBackupOverdue
+        expr: thalweg_backup_age_seconds > 2 * thalweg_backup_interval_seconds and thalweg_backup_interval_seconds > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster has had no complete backup for {{ $value }} seconds"
+          description: "`thalweg cluster backup` shows what is missing and why."
       - alert: ThalwegTombstoneRemovalBlocked
         expr: thalweg_tombstone_removal_blocked_partitions > 0
         for: 6h

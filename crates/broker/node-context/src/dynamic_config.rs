@@ -83,6 +83,16 @@ impl<'a> DynamicConfig<'a> {
         self.get("errors.deadletterqueue.topic.name.prefix")
     }
 
+    /// Returns `thalweg.backup.interval.ms`.
+    pub fn backup_interval_ms(self) -> u64 {
+        self.get("thalweg.backup.interval.ms")
+    }
+
+    /// Returns `thalweg.backup.compacted.max.bytes`.
+    pub fn backup_compacted_max_bytes(self) -> u64 {
+        self.get("thalweg.backup.compacted.max.bytes")
+    }
+
     /// Returns `thalweg.remote.log.deleted.topic.retention.ms`.
     pub fn deleted_topic_remote_retention_ms(self) -> i64 {
         self.get("thalweg.remote.log.deleted.topic.retention.ms")

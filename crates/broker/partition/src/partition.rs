@@ -5,6 +5,7 @@
 //! nothing about requests or responses.
 
 mod append;
+mod backup;
 mod commit_batching;
 mod compaction;
 mod damage;
@@ -34,6 +35,7 @@ use telemetry::{ReplicaMetrics, TopicTraffic};
 use types::{ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset, TopicPartition};
 
 pub use append::{AppendOutcome, end_batch};
+pub use backup::RemoteLogEnd;
 pub(crate) use damage::VerificationExtent;
 pub use damage::{ReplicaDamage, VerificationRequests};
 pub use disk_space::ReplicaPauseReason;

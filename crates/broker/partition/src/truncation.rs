@@ -58,6 +58,15 @@ pub fn prepare_restart(manager: &ReplicaManager, partition: &Partition, epoch: L
     names.into_iter().try_for_each(|name| write_offset_checkpoint(manager, dir, name).map_err(checkpoint_error))
 }
 
+/// Writes the recovery point checkpoint of a partition's log directory.
+///
+/// # Errors
+/// Returns a storage error.
+pub fn checkpoint_recovery_point(manager: &ReplicaManager, partition: &Partition) -> Result<(), ApiError> {
+    write_offset_checkpoint(manager, partition.log_dir_index(), RECOVERY_POINT_CHECKPOINT_FILE)
+        .map_err(checkpoint_error)
+}
+
 /// Writes a checkpoint file, given the index of its log directory and its name.
 type CheckpointWriter<'w> = &'w dyn Fn(usize, &str) -> Result<(), DiskError>;
 

@@ -134,6 +134,7 @@ impl TieringWorker {
             known.logs.get(&(tp.topic_id, tp.partition)).and_then(|(_, log)| log.get(id)).cloned()
         };
         let Some(segment) = segment else { return Ok(()) };
+        self.remote_logs.check_may_delete(&self.replica_manager.context).await?;
         if segment.state < SegmentState::DeleteStarted {
             self.write_segment_state(tp, &segment, SegmentState::DeleteStarted).await?;
         }
@@ -236,7 +237,7 @@ impl TieringWorker {
         let origins = image.config_resources(TOPIC_RESOURCE_TYPE).filter_map(|topic| {
             let (_, origin) =
                 image.configs(TOPIC_RESOURCE_TYPE, topic).find(|(name, _)| *name == RestoreSource::CONFIG_NAME)?;
-            Some(origin.parse::<RestoreSource>().ok()?.topic_id)
+            RestoreSource::deleted_topic_id(origin)
         });
         let coming_back: BTreeSet<Uuid> = origins.collect();
         let known = self.remote_logs.metadata_cache.lock();
@@ -285,6 +286,7 @@ impl TieringWorker {
                 names.retain(|name| inventory.is_orphan(name));
             }
         }
+        self.remote_logs.check_may_delete(&self.replica_manager.context).await?;
         let count = names.len();
         self.remote_logs.store.delete_objects(names).await.map_err(|e| e.to_string())?;
         Ok(count)

@@ -9,7 +9,7 @@ use crate::pending_uploads::{PendingUpload, PendingUploads};
 use crate::store_check::run_store_checks;
 use client::{Client, ClientOptions};
 use network::{ChannelOptions, ClientSecurity, PeerTransport};
-use node_context::{DynamicConfig, broker_config};
+use node_context::{DynamicConfig, NodeContext, broker_config};
 use partition::ReplicaManager;
 use partition::partition::Partition;
 use partition_log::{DiskError, SegmentIndexes, SegmentReader};
@@ -34,6 +34,7 @@ const CONNECT_RETRY_BACKOFF: Duration = Duration::from_millis(250);
 const API_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The connection settings for the node's own cluster.
+#[derive(Clone)]
 pub struct LocalClusterAccess {
     /// The address of the node's inter-broker listener.
     pub bootstrap: String,
@@ -93,13 +94,16 @@ pub async fn run(
     work.run_partition_tasks(interval).await;
 }
 
-async fn connect_to_metadata_topic(manager: &ReplicaManager, cluster: &LocalClusterAccess) -> (Client, MetadataTopic) {
-    let client_id = format!("thalweg-tiers-{}", manager.context.node_id);
+pub(super) fn client_options(context: &NodeContext, cluster: &LocalClusterAccess) -> ClientOptions {
+    let client_id = format!("thalweg-tiers-{}", context.node_id);
     let (security, peer_transport) = (cluster.security.clone(), cluster.transport.clone());
-    let request_timeout =
-        Duration::from_millis(manager.context.config.get_i64("request.timeout.ms").max(1).unsigned_abs());
+    let request_timeout = Duration::from_millis(context.config.get_i64("request.timeout.ms").max(1).unsigned_abs());
     let channel = ChannelOptions { client_id, request_timeout, security, peer_transport, ..ChannelOptions::default() };
-    let options = ClientOptions { channel, api_timeout: API_TIMEOUT };
+    ClientOptions { channel, api_timeout: API_TIMEOUT }
+}
+
+async fn connect_to_metadata_topic(manager: &ReplicaManager, cluster: &LocalClusterAccess) -> (Client, MetadataTopic) {
+    let options = client_options(&manager.context, cluster);
     loop {
         let opened = async {
             let client = Client::connect(&cluster.bootstrap, options.clone()).await?;
@@ -119,7 +123,7 @@ async fn connect_to_metadata_topic(manager: &ReplicaManager, cluster: &LocalClus
 }
 
 fn has_leader_tasks(partition: &Partition) -> bool {
-    (partition.is_tiered() || partition.should_delete_remote()) && partition.is_leader()
+    (partition.is_tiered() || partition.should_delete_remote()) && partition.is_leader() && !partition.is_restoring()
 }
 
 impl TieringWorker {
@@ -146,21 +150,28 @@ impl TieringWorker {
                 let task = tasks.spawn_local(async move { (key, work.step_with_backoff(key, &partition).await) });
                 running.insert(key, task.id());
             }
-            match tokio::time::timeout_at(next_scan_at, tasks.join_next()).await {
-                Ok(Some(Ok((key, has_more)))) => {
+            if tasks.is_empty() {
+                self.report_status();
+            }
+            let next_scan = tokio::time::timeout_at(next_scan_at, self.remote_logs.upload_requested.notified());
+            let finished = tokio::select! {
+                biased;
+                Some(finished) = tasks.join_next() => finished,
+                _requested_or_due = next_scan => {
+                    next_scan_at = Instant::now();
+                    continue;
+                }
+            };
+            match finished {
+                Ok((key, has_more)) => {
                     running.remove(&key);
                     queue.extend(has_more.then_some(key));
                 }
                 // The panic hook has already logged the panic.
-                Ok(Some(Err(panicked))) => {
+                Err(panicked) => {
                     running.retain(|_, id| *id != panicked.id());
                     self.count_failure();
                 }
-                Ok(None) => {
-                    self.report_status();
-                    tokio::time::sleep_until(next_scan_at).await;
-                }
-                Err(_scan_is_due) => {}
             }
         }
     }

@@ -6,6 +6,8 @@
 //! Uploads and reads run on separate threads, so they do not wait for each other and no event loop waits for the store.
 
 mod backoffs;
+mod backup_requests;
+mod backups;
 mod deletions;
 mod error;
 mod leader_tasks;
@@ -16,6 +18,7 @@ mod state;
 mod store_check;
 mod undelete;
 
+use backups::BackupStatus;
 use config::NodeConfig;
 use parking_lot::Mutex;
 use partition::ReplicaManager;
@@ -32,6 +35,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore, watch};
 use types::{ConfigError, MonotonicTime, Offset, Uuid};
 
+pub use backups::start_backups;
 pub use leader_tasks::{LocalClusterAccess, run};
 pub use reads::{RemoteReadRequest, TieredRecords, delay_error_response, start_read, to_file_range, wait_max};
 pub use state::RemoteLogAuxState;
@@ -59,6 +63,11 @@ pub struct RemoteLogManager {
     store_problems: Mutex<StoreProblems>,
     /// Requests a store check ahead of its schedule.
     check_requested: Notify,
+    /// Requests a scan for segments to upload ahead of its schedule.
+    upload_requested: Notify,
+    backup_status: Mutex<BackupStatus>,
+    /// Makes the backup coordinator check `backup_status` ahead of its schedule.
+    backup_requested: Notify,
 }
 
 /// The remote log metadata read so far.
@@ -120,6 +129,9 @@ impl RemoteLogManager {
             is_store_readable: AtomicBool::new(false),
             store_problems: Mutex::default(),
             check_requested: Notify::new(),
+            upload_requested: Notify::new(),
+            backup_status: Mutex::default(),
+            backup_requested: Notify::new(),
         })))
     }
 

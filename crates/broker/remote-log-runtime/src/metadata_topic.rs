@@ -2,10 +2,8 @@
 
 use super::RemoteLogManager;
 use crate::error::TieringError;
-use client::{
-    Admin, Client, Consumer, ConsumerOptions, Error, Isolation, NewTopic, Producer, ProducerOptions, ProducerRecord,
-    Start,
-};
+use backup_runtime::create_metadata_topic;
+use client::{Client, Consumer, ConsumerOptions, Error, Isolation, Producer, ProducerOptions, ProducerRecord, Start};
 use partition::ReplicaManager;
 use record::Header;
 use remote_log::{METADATA_TOPIC, RemoteLogMetadataEvent, TopicDefinition, TopicIdPartition};
@@ -36,14 +34,9 @@ pub(super) struct MetadataTopic {
 impl MetadataTopic {
     /// Opens the topic, creating it if it does not exist.
     pub(super) async fn open(manager: &ReplicaManager, client: &Client) -> Result<MetadataTopic, Error> {
-        let partitions = match client.refresh_topic(METADATA_TOPIC, false).await {
-            Ok(topic) => topic.partitions.len(),
-            Err(error) if error.code() == Some(types::ErrorCode::UnknownTopicOrPartition) => {
-                create_metadata_topic(manager, client).await?;
-                client.refresh_topic(METADATA_TOPIC, false).await?.partitions.len()
-            }
-            Err(error) => return Err(error),
-        };
+        let tiering =
+            manager.context.config.tiered_storage.as_ref().expect("a node with a store should have its config");
+        let partitions = create_metadata_topic(client, tiering).await?.partitions.len();
         let partitions = i32::try_from(partitions).unwrap_or(i32::MAX);
         Ok(MetadataTopic { client: client.clone(), producer: RefCell::default(), partitions })
     }
@@ -105,23 +98,6 @@ impl MetadataTopic {
                     .into())
             }
         }
-    }
-}
-
-async fn create_metadata_topic(manager: &ReplicaManager, client: &Client) -> Result<(), Error> {
-    let Some(tiering) = &manager.context.config.tiered_storage else { return Ok(()) };
-    let configs = [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
-    let topic = NewTopic {
-        name: METADATA_TOPIC.to_owned(),
-        partitions: Some(tiering.metadata_partitions),
-        replication_factor: Some(tiering.metadata_replicas),
-        assignments: BTreeMap::new(),
-        configs: configs.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
-    };
-    match Admin::new(client.clone()).create_topic(&topic, false).await {
-        // Another node created it first.
-        Err(error) if error.code() == Some(types::ErrorCode::TopicAlreadyExists) => Ok(()),
-        created => created.map(drop),
     }
 }
 
@@ -191,8 +167,7 @@ async fn assign_metadata_partitions(
     // A restored topic adopts the remote segments of a deleted topic, so the deleted topic's metadata partitions are
     // needed too.
     let coming_back = all.iter().filter(|(_, partition)| partition.is_tiered() && partition.is_awaiting_remote_state());
-    let origins =
-        coming_back.filter_map(|((_, index), partition)| Some((partition.restore_source()?.topic_id, *index)));
+    let origins = coming_back.filter_map(|((_, index), partition)| Some((partition.restore_source()?, *index)));
     needed.extend(origins.map(|(topic, index)| remote_log::metadata_partition(topic, index, count)));
     // Also read the metadata partitions that this node leads, because their leader must purge the remote segments of
     // deleted topics.

@@ -56,11 +56,18 @@ impl RemoteLogManager {
     /// storage read thread.
     pub async fn fetch_state(self: &Arc<Self>, copied: RemoteSegmentRef) -> Result<RemoteLogAuxState, ApiError> {
         let remote_logs = Arc::clone(self);
-        let reading = self.spawn_read_task(async move {
+        self.run_on_read_thread(async move {
             let state = remote_logs.read_state_at_segment_end(&copied).await;
             state.map_err(|error| ApiError::new(ErrorCode::KafkaStorageError, error.to_string()))
-        })?;
-        reading.await.map_err(|_| {
+        })
+        .await
+    }
+
+    pub(super) async fn run_on_read_thread<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = Result<T, ApiError>> + Send + 'static,
+    ) -> Result<T, ApiError> {
+        self.spawn_read_task(work)?.await.map_err(|_| {
             ApiError::new(
                 ErrorCode::UnknownServerError,
                 "internal error: the tiered storage read task panicked or was canceled",
@@ -71,20 +78,10 @@ impl RemoteLogManager {
     /// Returns the log start offset for a replica whose records before `end` exist only in tiered storage. `epochs` is
     /// the replica's leader epoch checkpoint, which determines the remote segments that belong to its log.
     pub(super) fn remote_log_start(&self, key: PartitionKey, end: Offset, epochs: &[u8]) -> Offset {
-        let history = parse_epoch_checkpoint(epochs);
+        let history = LeaderEpochHistory::from_checkpoint(epochs);
         let known = self.metadata_cache.lock();
         let none = RemoteLog::default();
         let log = known.logs.get(&key).map_or(&none, |(_, log)| log);
         log.contiguous_start_offset(Offset::ZERO, end, &history)
     }
-}
-
-/// Parses a `leader-epoch-checkpoint` file: a version, a count, and one line per epoch.
-fn parse_epoch_checkpoint(text: &[u8]) -> LeaderEpochHistory {
-    let text = String::from_utf8_lossy(text);
-    let entry = |line: &str| {
-        let (epoch, start) = line.split_once(' ')?;
-        Some((LeaderEpoch(epoch.parse().ok()?), Offset(start.trim().parse().ok()?)))
-    };
-    LeaderEpochHistory::new(text.lines().skip(2).filter_map(entry).collect())
 }

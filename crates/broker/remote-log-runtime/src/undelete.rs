@@ -28,7 +28,7 @@ impl TieringWorker {
         partition: &Partition,
     ) -> Result<bool, TieringError> {
         let Some(origin) = partition.restore_source() else { return Ok(false) };
-        let from = (origin.topic_id, key.1);
+        let from = (origin, key.1);
         self.remote_logs.wait_for_metadata(from).await.map_err(|error| error.to_string())?;
         let found = self.remote_logs.metadata_cache.lock().logs.get(&from).map(|(tp, log)| {
             let copies: Vec<RemoteSegment> = log.segments().cloned().collect();
@@ -42,10 +42,10 @@ impl TieringWorker {
         let new = self.topic_partition(key, partition);
         let (mut adopted, mut left) = (Vec::new(), Vec::new());
         for copy in copies {
-            let change = |state, custom_metadata| {
+            let change = |state| {
                 let (broker, event_time) =
                     (self.replica_manager.context.node_id, self.replica_manager.context.clock.wall_time());
-                RemoteLogMetadataEvent::SegmentUpdated { id: copy.id, broker, event_time, custom_metadata, state }
+                RemoteLogMetadataEvent::SegmentUpdated { id: copy.id, broker, event_time, custom_metadata: None, state }
             };
             if !self.remote_logs.is_uploaded(&new, copy.id) {
                 if copy.state != SegmentState::CopyFinished {
@@ -53,21 +53,12 @@ impl TieringWorker {
                     // along with the rest of the old topic.
                     continue;
                 }
-                let segment_ref = custom_metadata_referencing(&old, &copy);
-                let (broker, updated_at) =
-                    (self.replica_manager.context.node_id, self.replica_manager.context.clock.wall_time());
-                let custom_metadata = Some(segment_ref.clone());
-                let state = SegmentState::CopyStarted;
-                adopted.push(RemoteLogMetadataEvent::SegmentAdded(RemoteSegment {
-                    broker,
-                    updated_at,
-                    custom_metadata,
-                    state,
-                    ..copy.clone()
-                }));
-                adopted.push(change(SegmentState::CopyFinished, Some(segment_ref)));
+                let context = &self.replica_manager.context;
+                let custom_metadata = Some(custom_metadata_referencing(&old, &copy));
+                let segment = RemoteSegment { broker: context.node_id, custom_metadata, ..copy.clone() };
+                adopted.extend(RemoteLogMetadataEvent::adoption(segment, context.clock.wall_time()));
             }
-            left.extend([SegmentState::DeleteStarted, SegmentState::DeleteFinished].map(|state| change(state, None)));
+            left.extend([SegmentState::DeleteStarted, SegmentState::DeleteFinished].map(change));
         }
         self.write_events(&new, &adopted, None).await?;
         self.write_events(&old, &left, None).await?;

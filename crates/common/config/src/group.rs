@@ -2,6 +2,10 @@
 
 use crate::row::{ConfigDef, ConfigSupport, ConfigType, DynamicUpdateMode};
 
+/// The group config that stores, as `principal@host`, the user who last changed the group's dead-letter configs.
+/// Clients can neither set nor describe this config.
+pub const DLQ_AUTHOR_CONFIG: &str = "thalweg.deadletterqueue.author";
+
 /// All group configs, sorted by name.
 #[rustfmt::skip] // one config per line
 pub const GROUP_CONFIG_DEFS: &[ConfigDef] = &[

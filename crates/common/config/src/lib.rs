@@ -36,6 +36,7 @@ pub use describe::{
     describe_topic,
 };
 pub use descriptions::documentation;
+pub use group::DLQ_AUTHOR_CONFIG;
 pub use list::{append_or_subtract, list_items};
 pub use listener_configs::{check_listener_config, has_prefix as is_of_listener};
 pub use listeners::{Endpoint, Listener, SecurityProtocol};
@@ -46,7 +47,7 @@ pub use properties::Properties;
 pub use providers::{EnvAndFileAccess, ProviderError, check_resolved, resolve_placeholders};
 pub use row::{ConfigDef, ConfigSupport, ConfigType, DynamicUpdateMode};
 pub use synonyms::{TOPIC_SYNONYMS, node_synonyms};
-pub use tiered_storage::{RestoreSource, TieredStorageConfig, validate_tiered_storage};
+pub use tiered_storage::{RestoreOrigin, RestoreSource, TieredStorageConfig, validate_tiered_storage};
 pub use topic_config::{CompressionType, Durability, FlushPolicy, RemoteLogConfig, TopicConfig, validate_topic};
 pub use topic_policy::{TOPIC_POLICY_PREFIX, TopicPolicy};
 pub use validators::parse_client_patterns;

@@ -353,6 +353,8 @@ pub const NODE_CONFIG_DEFS: &[ConfigDef] = &[
     // operations are always recorded.
     ConfigDef { name: "thalweg.audit.log", config_type: ConfigType::String, default: Some(""), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "thalweg.audit.log.allowed", config_type: ConfigType::String, default: Some("changes"), valid_values_rule: "[none, changes, all]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
+    ConfigDef { name: "thalweg.backup.compacted.max.bytes", config_type: ConfigType::Long, default: Some("4294967296"), valid_values_rule: "[0,...]", update: DynamicUpdateMode::ClusterWide, support: ConfigSupport::Implemented },
+    ConfigDef { name: "thalweg.backup.interval.ms", config_type: ConfigType::Long, default: Some("3600000"), valid_values_rule: "[0,...]", update: DynamicUpdateMode::ClusterWide, support: ConfigSupport::Implemented },
     // Thalweg-specific: automatic balancing by the active controller.
     ConfigDef { name: "thalweg.balancer.dead.broker.timeout.ms", config_type: ConfigType::Long, default: Some("900000"), valid_values_rule: "[0,...]", update: DynamicUpdateMode::ClusterWide, support: ConfigSupport::Implemented },
     ConfigDef { name: "thalweg.balancer.enable", config_type: ConfigType::Boolean, default: Some("false"), valid_values_rule: "", update: DynamicUpdateMode::ClusterWide, support: ConfigSupport::Implemented },

@@ -23,14 +23,35 @@ pub struct TieredStorageConfig {
     pub metadata_replicas: i16,
 }
 
-/// The value of `thalweg.remote.log.restore.source`. It identifies a deleted topic whose remote segments are restored
-/// into a new topic.
+impl TieredStorageConfig {
+    /// Reads only the tiered storage settings of a node's configuration. Returns `None` if tiered storage is disabled.
+    ///
+    /// # Errors
+    ///
+    /// Fails with a message that names the invalid configs.
+    pub fn from_properties(properties: &Properties) -> Result<Option<TieredStorageConfig>, ConfigError> {
+        let mut errors = Vec::new();
+        let parsed = parse_tiered_storage_config(properties, &mut errors);
+        if errors.is_empty() { Ok(parsed) } else { Err(errors.join("; ").into()) }
+    }
+}
+
+/// Where the records of a restored topic come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestoreOrigin {
+    /// The remote segments of the deleted topic with this ID.
+    DeletedTopic(Uuid),
+    /// The cluster backup with this ID.
+    Backup(Uuid),
+}
+
+/// The value of `thalweg.remote.log.restore.source`, which marks a new topic as being restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RestoreSource {
-    /// The deleted topic's ID.
-    pub topic_id: Uuid,
-    /// The initial leader epoch of the new topic. It is higher than every leader epoch in the deleted topic's records,
-    /// because leader epochs within a log must increase.
+    /// Where the records come from.
+    pub origin: RestoreOrigin,
+    /// The initial leader epoch of the new topic. It is higher than every leader epoch in the restored records, because
+    /// leader epochs within a log must increase.
     pub leader_epoch: LeaderEpoch,
 }
 
@@ -40,11 +61,32 @@ impl RestoreSource {
     /// The upper bound for a restored topic's initial leader epoch. It leaves room for later leader changes to increase
     /// the epoch.
     const LEADER_EPOCH_MAX: i32 = i32::MAX / 2;
+
+    /// Returns the ID of the deleted topic that a value of the config names, if it names one.
+    #[must_use]
+    pub fn deleted_topic_id(value: &str) -> Option<Uuid> {
+        match value.parse::<RestoreSource>().ok()?.origin {
+            RestoreOrigin::DeletedTopic(id) => Some(id),
+            RestoreOrigin::Backup(_) => None,
+        }
+    }
+
+    /// Returns the ID of the backup that a value of the config names, if it names one.
+    #[must_use]
+    pub fn backup_id(value: &str) -> Option<Uuid> {
+        match value.parse::<RestoreSource>().ok()?.origin {
+            RestoreOrigin::DeletedTopic(_) => None,
+            RestoreOrigin::Backup(id) => Some(id),
+        }
+    }
 }
 
 impl fmt::Display for RestoreSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}@{}", self.topic_id, self.leader_epoch)
+        match self.origin {
+            RestoreOrigin::DeletedTopic(id) => write!(f, "{id}@{}", self.leader_epoch),
+            RestoreOrigin::Backup(id) => write!(f, "backup:{id}@{}", self.leader_epoch),
+        }
     }
 }
 
@@ -53,10 +95,14 @@ impl FromStr for RestoreSource {
 
     fn from_str(text: &str) -> Result<RestoreSource, ConfigError> {
         let parts = text.trim().split_once('@');
-        let read = parts.and_then(|(id, epoch)| Some((id.parse().ok()?, epoch.parse::<i32>().ok()?)));
+        let origin = |id: &str| match id.strip_prefix("backup:") {
+            Some(id) => id.parse().map(RestoreOrigin::Backup),
+            None => id.parse().map(RestoreOrigin::DeletedTopic),
+        };
+        let read = parts.and_then(|(id, epoch)| Some((origin(id).ok()?, epoch.parse::<i32>().ok()?)));
         match read {
-            Some((topic_id, epoch)) if (1..=RestoreSource::LEADER_EPOCH_MAX).contains(&epoch) => {
-                Ok(RestoreSource { topic_id, leader_epoch: LeaderEpoch(epoch) })
+            Some((origin, epoch)) if (1..=RestoreSource::LEADER_EPOCH_MAX).contains(&epoch) => {
+                Ok(RestoreSource { origin, leader_epoch: LeaderEpoch(epoch) })
             }
             _ => Err(format!(
                 "Invalid value {text} for configuration {}: expected a topic ID and a leader epoch, as set by \
@@ -150,7 +196,7 @@ pub fn validate_tiered_storage(
     };
     if let Some(new) = origin(topic).filter(|new| origin(before).as_ref() != Some(new)) {
         new.parse::<RestoreSource>()?;
-        if !is_true(&text("remote.storage.enable")) {
+        if RestoreSource::deleted_topic_id(&new).is_some() && !is_true(&text("remote.storage.enable")) {
             return Err(format!("{} requires remote.storage.enable=true", RestoreSource::CONFIG_NAME).into());
         }
     }

@@ -6,7 +6,7 @@ use crate::synonyms::node_synonyms;
 use crate::values::to_topic_config_unit;
 use crate::{RestoreSource, topic_row};
 use std::collections::BTreeMap;
-use types::ConfigError;
+use types::{ConfigError, Uuid};
 
 /// Whether a topic's records are synced to disk before they are acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,6 +101,8 @@ pub struct TopicConfig {
     /// Whether to delete the topic's remaining remote segments. True if tiered storage is disabled for the topic and
     /// `remote.log.delete.on.disable` is set.
     pub remote_delete_on_disable: bool,
+    /// Whether `thalweg.remote.log.restore.source` names a cluster backup, which closes the topic to clients.
+    pub is_restoring: bool,
 }
 
 /// The settings of a topic that has tiered storage enabled.
@@ -119,7 +121,7 @@ pub struct RemoteLogConfig {
     /// the local retention size instead. A value of -1 here means that size never triggers an upload.
     pub copy_lag_bytes: i64,
     /// `thalweg.remote.log.restore.source`: the deleted topic whose data in tiered storage is restored into this topic.
-    pub restore_source: Option<RestoreSource>,
+    pub restore_source: Option<Uuid>,
 }
 
 impl TopicConfig {
@@ -178,6 +180,7 @@ impl TopicConfig {
             remote_log: if source.get_bool("remote.storage.enable") { Some(source.remote_log()?) } else { None },
             remote_delete_on_disable: source.get_bool("remote.log.delete.on.disable")
                 && !source.get_bool("remote.storage.enable"),
+            is_restoring: RestoreSource::backup_id(&source.get_string(RestoreSource::CONFIG_NAME)).is_some(),
         })
     }
 }
@@ -228,7 +231,7 @@ impl TopicConfigLookup<'_> {
             copy_enabled: !self.get_bool("remote.log.copy.disable"),
             copy_lag_ms: or("remote.copy.lag.ms", -1, local_retention_ms)?,
             copy_lag_bytes: or("remote.copy.lag.bytes", -1, local_retention_bytes)?,
-            restore_source: (!origin.is_empty()).then(|| origin.parse()).transpose()?,
+            restore_source: RestoreSource::deleted_topic_id(&origin),
         })
     }
 

@@ -79,6 +79,9 @@ catalog! {
     "thalweg_remote_log_size_bytes" Gauge None, "Bytes in tiered storage for the partitions that this node leads.";
     "thalweg_remote_copy_lag_bytes" Gauge None, "Bytes of closed segments not yet uploaded to tiered storage, for the partitions that this node leads.";
     "thalweg_remote_store_check_failed" Gauge None, "1 if this node's latest check of the object store failed, otherwise 0. `thalweg doctor` shows the cause.";
+    "thalweg_backup_age_seconds" Gauge None, "Age of the oldest records or group offsets that may be missing from the latest cluster backup, not counting excluded topics. 0 except on the backup coordinator.";
+    "thalweg_backup_interval_seconds" Gauge None, "`thalweg.backup.interval.ms` in seconds. 0 if scheduled backups or tiered storage are disabled.";
+    "thalweg_backup_excluded_topics" Gauge None, "Topics whose configs exclude records from the latest cluster backup. `thalweg cluster backup` lists them. 0 except on the backup coordinator.";
     "thalweg_leader_partitions" Gauge None, "Partitions that this node leads.";
     "thalweg_under_replicated_partitions" Gauge None, "Under-replicated partitions that this node leads.";
     "thalweg_under_min_isr_partitions" Gauge None, "Partitions that this node leads and that reject acks=all writes because too few replicas are in sync.";
@@ -158,12 +161,14 @@ mod tests {
 
     #[test]
     fn metric_names_end_in_their_unit() {
+        const DURATION_GAUGES: [&str; 3] =
+            ["thalweg_startup_seconds", "thalweg_backup_age_seconds", "thalweg_backup_interval_seconds"];
         for row in CATALOG {
             assert!(row.name.starts_with("thalweg_"), "{}", row.name);
             assert_eq!(row.name.ends_with("_total"), row.kind == MetricKind::Counter, "{}", row.name);
             assert_eq!(
                 row.name.ends_with("_seconds"),
-                row.kind == MetricKind::Histogram || row.name.contains("startup"),
+                row.kind == MetricKind::Histogram || DURATION_GAUGES.contains(&row.name),
                 "{}",
                 row.name
             );

@@ -94,6 +94,8 @@ impl BrokerEpoch {
 impl ProducerId {
     /// "Not idempotent" (-1).
     pub const NONE: ProducerId = ProducerId(-1);
+    /// The number of IDs that a restored cluster skips, because the lost one may have allocated them after its backup.
+    pub const RESTORE_GAP: i64 = 1 << 32;
 }
 
 impl ProducerEpoch {

@@ -139,7 +139,7 @@ impl Controller {
         author: Option<&DeadLetterAuthor>,
     ) -> Result<ConfigValues, ApiError> {
         let mut values = self.current_configs(kind, name);
-        let last_author = values.remove_entry(dead_letters::DLQ_AUTHOR_CONFIG);
+        let last_author = values.remove_entry(config::DLQ_AUTHOR_CONFIG);
         let mut seen = BTreeSet::new();
         for (key, operation, value) in changes {
             if !seen.insert(key) {

@@ -5,6 +5,7 @@
 //! dead-letter topic.
 
 use crate::{Controller, ControllerRequestContext};
+use config::DLQ_AUTHOR_CONFIG;
 use metadata::MetadataImage;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,9 +14,6 @@ use std::net::IpAddr;
 pub const DLQ_TOPIC_CONFIG: &str = "errors.deadletterqueue.topic.name";
 /// The prefix of the group configs for dead letters.
 pub(crate) const DLQ_CONFIG_PREFIX: &str = "errors.deadletterqueue.";
-/// The group config that stores, as `principal@host`, the user who last changed the group's dead-letter configs.
-/// Clients can neither set nor describe this config.
-pub(crate) const DLQ_AUTHOR_CONFIG: &str = "thalweg.deadletterqueue.author";
 const GROUP_RESOURCE_TYPE: i8 = 32;
 
 /// The user who last changed the dead-letter configs of a group.

@@ -30,6 +30,7 @@ mod placement;
 mod reassignments;
 mod request_context;
 mod requests;
+mod restore;
 mod scram;
 mod sweep;
 mod tokens;

@@ -26,6 +26,7 @@ use protocol::messages::expire_delegation_token_request::ExpireDelegationTokenRe
 use protocol::messages::incremental_alter_configs_request::IncrementalAlterConfigsRequest;
 use protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
 use protocol::messages::renew_delegation_token_request::RenewDelegationTokenRequest;
+use protocol::messages::restore_metadata_request::RestoreMetadataRequest;
 use protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use protocol::messages::unregister_controller_request::UnregisterControllerRequest;
 use protocol::messages::update_features_request::UpdateFeaturesRequest;
@@ -137,6 +138,7 @@ decided! {
     ListPartitionReassignmentsRequest<'_>: |request, controller, _asked| Ok(controller.list_reassignments(request));
     AssignReplicasToDirsRequest: |request, controller, _asked| controller.assign_directories(request);
     AlterUserScramCredentialsRequest<'_>: |request, controller, _asked| Ok(controller.alter_scram_credentials(request));
+    RestoreMetadataRequest<'_>: |request, controller, _asked| controller.restore_metadata(request);
     CreateDelegationTokenRequest<'_>: |request, controller, asked| Ok(controller.create_token(request, asked));
     RenewDelegationTokenRequest<'_>: |request, controller, asked| controller.renew_token(request, asked);
     ExpireDelegationTokenRequest<'_>: |request, controller, asked| controller.expire_token(request, asked);

@@ -76,7 +76,7 @@ impl Controller {
         ControllerResult { records, response }
     }
 
-    fn check_password_allowed(&self, user: &str) -> Result<(), ApiError> {
+    pub(crate) fn check_password_allowed(&self, user: &str) -> Result<(), ApiError> {
         if is_certificate_only_user(self.settings.node_configs.get(CERTIFICATE_ONLY_USERS).map(String::as_str), user) {
             let reason =
                 format!("{user} is reserved for a certificate in {CERTIFICATE_ONLY_USERS}: choose another name");
@@ -102,19 +102,21 @@ impl Controller {
 
 fn set_credential(upsertion: &ScramCredentialUpsertion<'_>) -> Result<VersionedRecord, ApiError> {
     let hash = check_user_and_mechanism(&upsertion.name, upsertion.mechanism)?;
-    let unacceptable = |reason: &'static str| ApiError::new(ErrorCode::UnacceptableCredential, reason);
-    if upsertion.iterations < ITERATIONS_MIN {
-        return Err(unacceptable("Too few iterations"));
-    }
-    if upsertion.iterations > ITERATIONS_MAX {
-        return Err(unacceptable("Too many iterations"));
-    }
+    check_iterations(upsertion.iterations)?;
     let (salt, salted) = (upsertion.salt.to_vec(), &upsertion.salted_password);
     let credential = ScramCredential::from_salted_password(hash, salted, salt, upsertion.iterations);
     Ok(scram_record(&upsertion.name, hash, credential))
 }
 
-fn check_user_and_mechanism(user: &str, mechanism: i8) -> Result<ScramHash, ApiError> {
+pub(crate) fn check_iterations(iterations: i32) -> Result<(), ApiError> {
+    match iterations {
+        ..ITERATIONS_MIN => Err(ApiError::new(ErrorCode::UnacceptableCredential, "Too few iterations")),
+        ITERATIONS_MIN..=ITERATIONS_MAX => Ok(()),
+        _ => Err(ApiError::new(ErrorCode::UnacceptableCredential, "Too many iterations")),
+    }
+}
+
+pub(crate) fn check_user_and_mechanism(user: &str, mechanism: i8) -> Result<ScramHash, ApiError> {
     if user.is_empty() {
         return Err(ApiError::new(ErrorCode::UnacceptableCredential, "Username must not be empty"));
     }

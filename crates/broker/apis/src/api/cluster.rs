@@ -3,6 +3,7 @@
 pub(crate) mod acls;
 pub(crate) mod alter_log_dirs;
 pub(crate) mod api_versions;
+pub(crate) mod backup;
 pub(crate) mod client_metrics;
 pub(crate) mod client_quotas;
 pub(crate) mod describe_cluster;

@@ -176,8 +176,11 @@ fn required_cluster_operation(key: ApiKey) -> Option<Operation> {
         | Key::Envelope
         | Key::FetchSnapshot
         | Key::InitializeShareGroupState
+        | Key::PrepareBackup
         | Key::ReadShareGroupState
         | Key::ReadShareGroupStateSummary
+        | Key::RestoreMetadata
+        | Key::RestorePartition
         | Key::SyncMirrorReplicas
         | Key::UpdateRaftVoter
         | Key::Vote
@@ -273,6 +276,10 @@ fn inter_node_api_handler(key: ApiKey) -> Option<Handler> {
         ApiKey::AllocateProducerIds => |broker, caller, _, body| Ok(api::nodes::handle_on_controller(&broker.context, caller, decode::<AllocateProducerIdsRequest>(caller, body)?)),
         ApiKey::ControllerRegistration => |broker, caller, _, body| Ok(api::nodes::handle_on_controller(&broker.context, caller, decode::<ControllerRegistrationRequest<'_>>(caller, body)?.into_owned())),
         ApiKey::AssignReplicasToDirs => |broker, caller, _, body| Ok(api::nodes::handle_on_controller(&broker.context, caller, decode::<AssignReplicasToDirsRequest>(caller, body)?)),
+        ApiKey::ClusterBackup => |broker, caller, _, body| Ok(api::cluster::backup::describe_or_start(broker, caller, &decode(caller, body)?)),
+        ApiKey::PrepareBackup => |broker, caller, _, body| Ok(api::cluster::backup::prepare(broker, caller, decode(caller, body)?)),
+        ApiKey::RestorePartition => |broker, caller, _, body| Ok(api::cluster::backup::restore_partition(broker, caller, decode(caller, body)?)),
+        ApiKey::RestoreMetadata => |broker, caller, _, body| Ok(api::cluster::backup::restore_metadata(&broker.context, caller, decode(caller, body)?)),
         ApiKey::AddRaftVoter => |broker, caller, _, body| Ok(api::cluster::raft_voters::add(&broker.context, caller, decode(caller, body)?)),
         ApiKey::RemoveRaftVoter => |broker, caller, _, body| Ok(api::cluster::raft_voters::remove(&broker.context, caller, decode(caller, body)?)),
         ApiKey::UpdateRaftVoter => |broker, caller, _, body| Ok(api::cluster::raft_voters::update(&broker.context, caller, decode(caller, body)?)),

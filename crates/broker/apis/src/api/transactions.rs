@@ -59,7 +59,7 @@ async fn run_with_producer_id(
     if !matches!(reply, txn_coordinator::TxnReply::NeedsProducerId) {
         return Ok(reply);
     }
-    let spare = match coordinators.producer_ids.next_cached() {
+    let spare = match coordinators.cached_producer_id() {
         Some(spare) => spare,
         None => coordinators.next_producer_id().await?,
     };

@@ -13,7 +13,7 @@ pub struct ProducerIds {
 
 impl ProducerIds {
     /// Returns the next ID of the block, or `None` if the block is exhausted.
-    pub fn next_cached(&self) -> Option<ProducerId> {
+    pub(crate) fn next_cached(&self) -> Option<ProducerId> {
         self.remaining.lock().next().map(ProducerId)
     }
 

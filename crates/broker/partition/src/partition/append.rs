@@ -244,6 +244,7 @@ impl Partition {
         let check = |state: &LockedPartitionState| {
             state.check_can_serve(LeaderEpoch::NONE)?;
             self.check_writable(state)?;
+            self.check_not_restoring()?;
             Ok(check(&state.log)?)
         };
         self.append_if(batch, acks, requester, check, now)

@@ -365,6 +365,7 @@ impl Partition {
     pub fn readable_range(&self) -> Result<consumer_lag::LogOffsets, ApiError> {
         let state = self.lock();
         state.check_can_serve(LeaderEpoch::NONE)?;
+        self.check_not_restoring()?;
         let (start, stable_end) = (state.log.log_start().0, state.last_stable_offset().0);
         Ok(consumer_lag::LogOffsets { start, stable_end, end: state.replica.high_watermark().0 })
     }
@@ -390,6 +391,9 @@ impl Partition {
         match request.leader_only {
             true => state.check_can_serve(request.current_leader_epoch)?,
             false => state.check_replica(request.current_leader_epoch)?,
+        }
+        if request.follower.is_none() {
+            self.check_not_restoring()?;
         }
         if let Some(node) = request.follower.map(|fetch| fetch.identity.node)
             && !state.replica.has_follower(node)
@@ -468,6 +472,9 @@ impl Partition {
     pub fn latest_offset(&self, epoch: LeaderEpoch, isolation: Isolation) -> Result<FoundOffset, ApiError> {
         let state = self.lock();
         state.check_can_serve(epoch)?;
+        if isolation != Isolation::LogEnd {
+            self.check_not_restoring()?;
+        }
         state.check_offset_available(isolation)?;
         let (_, leader_epoch) = state.replica.leader_and_epoch();
         Ok(FoundOffset {
@@ -496,6 +503,7 @@ impl Partition {
     ) -> Result<Option<FoundOffset>, ApiError> {
         let mut state = self.lock();
         state.check_can_serve(epoch)?;
+        self.check_not_restoring()?;
         let found = state.log.max_timestamp().map_err(|error| log_and_map_read_error(self, error))?;
         filter_visible(&state, isolation, found)
     }
@@ -510,6 +518,7 @@ impl Partition {
     ) -> Result<Option<FoundOffset>, ApiError> {
         let mut state = self.lock();
         state.check_can_serve(epoch)?;
+        self.check_not_restoring()?;
         let found = state.log.offset_for_timestamp(time).map_err(|error| log_and_map_read_error(self, error))?;
         filter_visible(&state, isolation, found)
     }

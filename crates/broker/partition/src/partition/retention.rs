@@ -12,6 +12,7 @@ impl Partition {
         let mut state = self.lock();
         state.check_can_serve(LeaderEpoch::NONE)?;
         self.check_writable(&state)?;
+        self.check_not_restoring()?;
         let config = self.config.load();
         if !config.delete && config.is_compacted {
             return Err(ApiError::new(

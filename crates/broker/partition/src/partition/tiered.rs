@@ -2,11 +2,10 @@
 //! offsets are in remote storage.
 
 use super::{FoundOffset, LockedPartitionState, Partition, wake_all};
-use config::RestoreSource;
 use log_dirs::DiskWriter;
 use partition_log::{DiskError, LogError, ReadError, SegmentFiles, TxnEntry};
 use remote_log::{LeaderEpochHistory, LocalLog, LocalSegment, RemoteLog, TieringPolicy};
-use types::{ApiError, LeaderEpoch, Offset, Timestamp};
+use types::{ApiError, LeaderEpoch, Offset, Timestamp, Uuid};
 
 impl LockedPartitionState {
     /// Returns whether writes are blocked because it is not yet known which records are in tiered storage. The block
@@ -33,7 +32,7 @@ impl Partition {
 
     /// If this topic was created to restore a deleted topic, returns the deleted topic. The value is read from the
     /// partition's own config, because the partition can be online before its topic appears in the published metadata.
-    pub fn restore_source(&self) -> Option<RestoreSource> {
+    pub fn restore_source(&self) -> Option<Uuid> {
         self.config.load().remote_log?.restore_source
     }
 

@@ -180,6 +180,7 @@ impl Node {
             (Arc::clone(&self.broker), tiers::LocalClusterAccess { bootstrap, security, transport: None });
         let copying = Arc::clone(&remote_logs);
         self.start_tiering_thread("tier-copies", async move || {
+            tiers::start_backups(Arc::clone(&broker.context), Arc::clone(&copying), cluster.clone());
             tiers::run(Arc::clone(&broker.replica_manager), copying, cluster).await
         })?;
         self.start_tiering_thread("tier-reads", async move || {

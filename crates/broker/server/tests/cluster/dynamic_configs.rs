@@ -130,6 +130,8 @@ fn changes_read_on_use() -> Vec<Entry> {
         ("remote.log.manager.fetch.max.bytes.per.second", "1007", "remote_fetch_bytes_per_second: 1007.0,"),
         ("remote.log.reader.threads", "12", "remote_reader_threads: 12,"),
         ("replica.alter.log.dirs.io.max.bytes.per.second", "1008", "log_dir_move_bytes_per_second: 1008,"),
+        ("thalweg.backup.compacted.max.bytes", "1021", "backup_compacted_max_bytes: 1021,"),
+        ("thalweg.backup.interval.ms", "1022", "backup_interval_ms: 1022,"),
         ("thalweg.balancer.dead.broker.timeout.ms", "1010", "balancer_dead_broker_timeout_ms: 1010,"),
         ("thalweg.balancer.enable", "true", "is_balancer_enabled: true"),
         ("thalweg.balancer.interval.ms", "1011", "balancer_interval_ms: 1011,"),
@@ -254,6 +256,7 @@ fn values_read_on_use(node: &Node) -> String {
         ($($method:ident)*) => { [$(format!("{}: {:?},", stringify!($method), config.$method())),*].join(" ") };
     }
     values!(
+        backup_compacted_max_bytes backup_interval_ms
         balancer_dead_broker_timeout_ms balancer_interval_ms balancer_max_concurrent_moves
         balancer_throttle_bytes_per_second is_balancer_enabled
         cleaner_backoff cleaner_buffer_bytes cleaner_bytes_per_second dead_letter_topic_prefix

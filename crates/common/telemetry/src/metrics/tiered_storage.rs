@@ -23,6 +23,12 @@ pub struct TieredStorageMetrics {
     pub upload_lag_bytes: Gauge,
     /// 1 if the latest check of the object store failed, otherwise 0.
     pub store_check_failed: Gauge,
+    /// Seconds since the time up to which the cluster is completely backed up.
+    pub backup_age_seconds: Gauge,
+    /// `thalweg.backup.interval.ms` in seconds.
+    pub backup_interval_seconds: Gauge,
+    /// Topics whose configs exclude records from the latest backup.
+    pub backup_excluded_topics: Gauge,
 }
 
 impl TieredStorageMetrics {
@@ -39,6 +45,9 @@ impl TieredStorageMetrics {
             "thalweg_remote_log_size_bytes" => self.bytes.get(),
             "thalweg_remote_copy_lag_bytes" => self.upload_lag_bytes.get(),
             "thalweg_remote_store_check_failed" => self.store_check_failed.get(),
+            "thalweg_backup_age_seconds" => self.backup_age_seconds.get(),
+            "thalweg_backup_interval_seconds" => self.backup_interval_seconds.get(),
+            "thalweg_backup_excluded_topics" => self.backup_excluded_topics.get(),
             _ => return None,
         })
     }
@@ -63,5 +72,8 @@ impl TieredStorageMetrics {
         self.bytes.set(7);
         self.upload_lag_bytes.set(7);
         self.store_check_failed.set(7);
+        self.backup_age_seconds.set(7);
+        self.backup_interval_seconds.set(7);
+        self.backup_excluded_topics.set(7);
     }
 }

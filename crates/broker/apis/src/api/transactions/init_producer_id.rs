@@ -38,7 +38,7 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
             format!("requested a new producer for transactional ID {id}, which aborts any open transaction")
         });
     }
-    if let (None, Some(id)) = (&transactional, coordinators.producer_ids.next_cached()) {
+    if let (None, Some(id)) = (&transactional, coordinators.cached_producer_id()) {
         return caller.reply_now(&success_response((id, ProducerEpoch(0))));
     }
     let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());

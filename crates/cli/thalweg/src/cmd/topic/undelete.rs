@@ -9,7 +9,7 @@ use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_bytes};
 use cli_common::time::{format_millis, now_ms};
 use client::{Admin, ConfigResource, Isolation, NewTopic};
-use config::RestoreSource;
+use config::{RestoreOrigin, RestoreSource};
 use remote_log::{SegmentState, TopicDefinition};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -152,7 +152,7 @@ async fn is_restore_in_progress(admin: &Admin, name: &str) -> Result<bool, Failu
     };
     let origin =
         configs.into_iter().find(|config| config.name == RestoreSource::CONFIG_NAME).and_then(|config| config.value);
-    if origin.is_none_or(|origin| origin.is_empty()) {
+    if origin.is_none_or(|origin| RestoreSource::deleted_topic_id(&origin).is_none()) {
         return Err(Failure::msg(format!(
             "topic {name} already exists: a deleted topic can only be restored under its original name, which must be unused"
         )));
@@ -168,7 +168,7 @@ async fn create_restore_target(admin: &Admin, name: &str, id: Option<Uuid>) -> R
             "no restorable deleted topic named {name}; run `thalweg topic list --deleted` to see restorable topics"
         ))
     })?;
-    let origin = RestoreSource { topic_id: topic.id, leader_epoch: topic.next_epoch() };
+    let origin = RestoreSource { origin: RestoreOrigin::DeletedTopic(topic.id), leader_epoch: topic.next_epoch() };
     let brokers = i16::try_from(admin.client().metadata().brokers.len()).unwrap_or(i16::MAX);
     let TopicDefinition { replicas, mut configs, .. } = topic.remote_segments.definition.clone().unwrap_or_else(|| {
         tracing::warn!("cannot restore the configs of {name} because its segments were uploaded by Apache Kafka, which does not record them; set the configs manually");

@@ -1,0 +1,50 @@
+//! The error type of this crate.
+
+use remote_log::layout::ObjectDecodeError;
+use remote_storage::RemoteStorageError;
+use types::ErrorCode;
+
+/// The reason why a backup or a restore failed.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    /// A request to the cluster failed.
+    #[error(transparent)]
+    Cluster(#[from] client::Error),
+    /// A request to the object store failed, or an object is corrupt.
+    #[error(transparent)]
+    Store(#[from] RemoteStorageError),
+    /// The state of the cluster or the store does not allow the operation.
+    #[error("{0}")]
+    Rejected(String),
+}
+
+impl BackupError {
+    /// Returns whether an object is missing or corrupt. An unreachable store or a missing key pair is not damage, and
+    /// must never make a restore settle for less data.
+    pub(crate) fn is_damage(&self) -> bool {
+        matches!(
+            self,
+            BackupError::Store(
+                RemoteStorageError::NotFound(_)
+                    | RemoteStorageError::Corrupt {
+                        source: ObjectDecodeError::Document(_) | ObjectDecodeError::Chunk(_),
+                        ..
+                    }
+            )
+        )
+    }
+}
+
+impl From<client::ChannelError> for BackupError {
+    fn from(error: client::ChannelError) -> Self {
+        BackupError::Cluster(error.into())
+    }
+}
+
+/// Converts the error code of a response.
+pub(crate) fn check_response(context: &str, code: i16, message: Option<&str>) -> Result<(), client::Error> {
+    match ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError) {
+        ErrorCode::None => Ok(()),
+        code => Err(client::Error::Broker { context: context.to_owned(), code, message: message.map(str::to_owned) }),
+    }
+}

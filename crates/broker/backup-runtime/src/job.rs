@@ -1,0 +1,118 @@
+//! Takes one backup. A partition or group that cannot be read keeps its previous state, and is reported.
+
+mod groups;
+mod leaders;
+mod log_copy;
+
+pub use leaders::MAX_PARTITIONS_PER_REQUEST;
+
+use crate::error::BackupError;
+use crate::store::{BackupStore, to_json};
+use backup::{Backup, BackupName, Coverage, InstanceId, OwnershipStatus, PartitionBackup, SCHEMAS_TOPIC, TopicBackup};
+use client::Admin;
+use metadata::MetadataImage;
+use std::sync::Arc;
+use std::time::Duration;
+use types::Uuid;
+
+/// The inputs of one backup.
+pub struct BackupJob<'a> {
+    /// A connection to the cluster, with the permissions of a broker.
+    pub admin: &'a Admin,
+    /// The cluster's object store.
+    pub store: &'a BackupStore,
+    /// Returns the current metadata.
+    pub image: &'a dyn Fn() -> Arc<MetadataImage>,
+    /// Looks up a broker config.
+    pub node_config: &'a dyn Fn(&str) -> Option<String>,
+    /// The current time, in milliseconds since the Unix epoch.
+    pub time_ms: i64,
+    /// How long to wait for partition leaders to upload their segments.
+    pub upload_timeout: Duration,
+    /// `thalweg.backup.compacted.max.bytes`.
+    pub compacted_max_bytes: u64,
+    /// `remote.log.manager.copy.max.bytes.per.second`.
+    pub bytes_per_second: u64,
+}
+
+/// A partition that is being backed up.
+struct PartitionTask<'a> {
+    topic: &'a str,
+    topic_id: Uuid,
+    index: i32,
+    coverage: Coverage,
+    delete_retention_ms: i64,
+    /// The size of the leader's local log, once the leader has described the partition.
+    local_bytes: Option<u64>,
+    backup: &'a mut PartitionBackup,
+}
+
+impl BackupJob<'_> {
+    /// Takes a backup of cluster `instance`, with the random ID `id`.
+    ///
+    /// # Errors
+    /// Fails if the backup object cannot be written, the cluster is being restored, or it has been taken over.
+    pub async fn run(&self, instance: InstanceId, id: Uuid) -> Result<(BackupName, Backup), BackupError> {
+        let mut backup = self.capture_metadata(instance).await?;
+        let names = self.store.list_backups(Some(instance)).await?;
+        let name =
+            BackupName { instance, sequence: names.last().map_or(1, |last| last.sequence.saturating_add(1)), id };
+        // The new backup replaces a damaged one, so the skipped backups need no report.
+        let previous = self.store.read_latest(&names, &mut Vec::new()).await?;
+        backup.inherit(previous.map(|(_, backup)| backup), &self.store.list(&backup::records_dir(instance)).await?);
+        self.read_groups(&mut backup).await;
+        // Compacted topics come first, because some hold the progress of what is written to other topics. The schemas
+        // come last, so that they include the schema of every record.
+        let (schemas, others): (Vec<_>, Vec<_>) =
+            tasks(&mut backup.topics).partition(|task| task.topic == SCHEMAS_TOPIC);
+        let (copied, others): (Vec<_>, Vec<_>) = others.into_iter().partition(|task| task.coverage == Coverage::Copied);
+        for mut stage in [copied, others, schemas] {
+            self.prepare_partitions(&mut stage).await;
+            self.copy_logs(name, &mut stage).await;
+            let complete = stage.into_iter().filter(|task| task.backup.problem.is_none());
+            complete.for_each(|task| task.backup.complete_at_ms = self.time_ms);
+        }
+        // Logs are read by name, so a topic that was deleted meanwhile may have the records of its successor.
+        let image = (self.image)();
+        backup.topics.retain(|topic| image.topics().by_id(topic.id).is_some());
+        self.store.write(&name.key(), &to_json(&backup), self.bytes_per_second).await?;
+        Ok((name, backup))
+    }
+
+    async fn capture_metadata(&self, instance: InstanceId) -> Result<Backup, BackupError> {
+        let status = self.store.ownership_status(instance, self.time_ms).await?;
+        if let Some(problem) = status.problem().filter(|_| status == OwnershipStatus::Superseded) {
+            return Err(BackupError::Rejected(problem.to_owned()));
+        }
+        // A restore creates its topics before it takes over. Reading in the opposite order ensures that only the backup
+        // of a completely restored cluster claims to replace its predecessors.
+        let ownership = self.store.read_ownership(instance).await?;
+        let image = (self.image)();
+        if backup::is_restore_in_progress(&image) {
+            let reason = "the cluster is being restored; if `thalweg cluster restore` was interrupted, run it again";
+            return Err(BackupError::Rejected(reason.to_owned()));
+        }
+        let captured = Backup::from_image(&image, self.node_config, self.compacted_max_bytes > 0);
+        Ok(Backup {
+            cluster_id: self.admin.client().metadata().cluster_id.clone().unwrap_or_default(),
+            predecessors: ownership.into_iter().flat_map(|ownership| ownership.former.into_keys()).collect(),
+            time_ms: self.time_ms,
+            ..captured.map_err(|error| BackupError::Rejected(error.to_string()))?
+        })
+    }
+}
+
+fn tasks(topics: &mut [TopicBackup]) -> impl Iterator<Item = PartitionTask<'_>> {
+    topics.iter_mut().flat_map(|topic| {
+        let TopicBackup { ref name, id, coverage, delete_retention_ms, ref mut partitions, .. } = *topic;
+        partitions.iter_mut().zip(0..).map(move |(backup, index)| PartitionTask {
+            topic: name,
+            topic_id: id,
+            index,
+            coverage,
+            delete_retention_ms,
+            local_bytes: None,
+            backup,
+        })
+    })
+}

@@ -1,0 +1,129 @@
+//! Finds the records of each partition in the object store.
+
+use super::{MAX_CONCURRENCY, RestorePlan};
+use crate::error::BackupError;
+use backup::{Coverage, PartitionBackup, RecoveredLog, SCHEMAS_TOPIC, TopicBackup};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use remote_log::layout::{self, IndexKind, SegmentDirectory};
+use remote_log::{LeaderEpochHistory, RemoteSegment, TopicIdPartition};
+use remote_storage::{RemoteSegmentReader, RemoteSegmentRef, RemoteStorageError};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// The number of manifests that are read concurrently for each partition.
+const MAX_CONCURRENT_MANIFESTS: usize = 8;
+
+impl RestorePlan {
+    /// Returns each partition of the backup, with its topic and index.
+    pub fn partitions(&self) -> impl Iterator<Item = (&TopicBackup, i32, &PartitionBackup)> {
+        let topics = self.backup.topics.iter();
+        topics.flat_map(|topic| (0..).zip(&topic.partitions).map(move |(index, partition)| (topic, index, partition)))
+    }
+
+    pub(super) async fn recover_logs(&mut self) -> Result<(), BackupError> {
+        let recoveries = stream::iter(self.partitions()).map(async |(topic, index, partition)| {
+            let tp = TopicIdPartition { topic: topic.name.clone(), topic_id: topic.id, partition: index };
+            let mut damage = Vec::new();
+            let log = match topic.coverage {
+                Coverage::Tiered | Coverage::TieredWithDelay => {
+                    self.recover_tiered(&tp, partition, &mut damage).await?
+                }
+                Coverage::Copied => self.recover_copied(partition, &mut damage).await?,
+                Coverage::CopyDisabled | Coverage::NotTiered => partition.recover_nothing(),
+            };
+            Ok::<_, BackupError>((tp, log, damage))
+        });
+        for (tp, log, damage) in recoveries.buffered(MAX_CONCURRENCY).try_collect::<Vec<_>>().await? {
+            self.warnings
+                .extend(damage.iter().map(|reason| format!("{}-{} is damaged: {reason}", tp.topic, tp.partition)));
+            self.logs.insert((tp.topic_id, tp.partition), log);
+        }
+        for topic in &mut self.backup.topics {
+            let logs = self.logs.range((topic.id, 0)..=(topic.id, i32::MAX));
+            let last_epochs = logs.filter_map(|(_, log)| log.segments.last()?.epochs.last());
+            last_epochs.for_each(|(epoch, _)| topic.allow_for_epoch(*epoch));
+        }
+        let has_schemas =
+            self.partitions().any(|(topic, _, log)| topic.name == SCHEMAS_TOPIC && log.high_watermark > 0);
+        let has_newer_records = self.partitions().any(|(topic, index, partition)| {
+            let last = self.logs[&(topic.id, index)].segments.last();
+            last.is_some_and(|last| last.first_offset.0 >= partition.high_watermark)
+        });
+        if has_schemas && has_newer_records {
+            let warning = "some records are newer than the backup, but schemas that were registered after it are lost";
+            self.warnings.push(warning.to_owned());
+        }
+        Ok(())
+    }
+
+    /// Reads every chunk, so that damage is found before the cluster is changed.
+    async fn recover_copied(
+        &self,
+        partition: &PartitionBackup,
+        damage: &mut Vec<String>,
+    ) -> Result<RecoveredLog, BackupError> {
+        for (intact, chunk) in partition.copy.chunks.iter().enumerate() {
+            match self.store.read(&chunk.key).await {
+                Ok(_) => {}
+                Err(error) if error.is_damage() => {
+                    damage.push(error.to_string());
+                    return Ok(partition.recover_chunks(intact));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(partition.recover_chunks(partition.copy.chunks.len()))
+    }
+
+    async fn recover_tiered(
+        &self,
+        tp: &TopicIdPartition,
+        partition: &PartitionBackup,
+        damage: &mut Vec<String>,
+    ) -> Result<RecoveredLog, BackupError> {
+        let mut stored = Vec::new();
+        for mut directory in partition.directories.iter().cloned().chain([SegmentDirectory::for_uploads(tp)]) {
+            if let Some(prefix) = &self.options.from_prefix {
+                directory.prefix.get_or_insert_with(|| prefix.clone());
+                directory.is_read_only = true;
+            }
+            stored.extend(self.read_directory(&directory, damage).await?);
+        }
+        let candidates = partition.candidate_segments(stored);
+        let Some(latest) = candidates.latest_segment() else { return Ok(partition.recover_nothing()) };
+        let latest = RemoteSegmentRef { topic_partition: Arc::new(tp.clone()), segment: Arc::new(latest.clone()) };
+        let reader = RemoteSegmentReader::new(Arc::clone(&self.store.objects));
+        let epochs = reader.read_index(&latest, IndexKind::Epochs).await?;
+        Ok(partition.recover_segments(&candidates, &LeaderEpochHistory::from_checkpoint(&epochs)))
+    }
+
+    /// Returns the segments in a directory that have all three objects.
+    async fn read_directory(
+        &self,
+        directory: &SegmentDirectory,
+        damage: &mut Vec<String>,
+    ) -> Result<Vec<RemoteSegment>, BackupError> {
+        let prefix = directory.prefix.as_deref().unwrap_or(self.store.prefix());
+        let listed = self.store.objects.list_prefix(&format!("{prefix}{}", directory.path)).await?;
+        let keys: BTreeSet<String> = listed.into_iter().map(|(key, _)| key).collect();
+        let is_complete = |stem: &str| layout::SUFFIXES.iter().all(|suffix| keys.contains(&format!("{stem}{suffix}")));
+        let manifests = keys.iter().filter(|key| key.strip_suffix(layout::MANIFEST_SUFFIX).is_some_and(is_complete));
+        let reads =
+            stream::iter(manifests).map(async |key| (key, self.store.objects.fetch_manifest_by_key(key.clone()).await));
+        let (mut reads, mut segments) = (reads.buffered(MAX_CONCURRENT_MANIFESTS), Vec::new());
+        while let Some((key, read)) = reads.next().await {
+            match read.map(|manifest| manifest.segment()) {
+                Ok(Some(segment)) => {
+                    segments
+                        .push(RemoteSegment { custom_metadata: Some(directory.custom_metadata(&segment)), ..segment });
+                }
+                Ok(None) => damage.push(format!("{key} does not describe its segment")),
+                Err(error @ RemoteStorageError::Corrupt { .. }) => damage.push(error.to_string()),
+                // A running source has deleted the segment since it was listed.
+                Err(RemoteStorageError::NotFound(_)) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(segments)
+    }
+}

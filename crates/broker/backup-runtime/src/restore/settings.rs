@@ -1,0 +1,144 @@
+//! Restores everything other than topics: configs, group offsets, users, quotas and ACLs.
+
+use super::{MAX_CONCURRENCY, RestorePlan};
+use crate::error::BackupError;
+use backup::{Configs, GroupBackup};
+use client::acl::{Acl, AclFilter};
+use client::{CommittedOffset, ConfigResource};
+use config::{DLQ_AUTHOR_CONFIG, TOPIC_POLICY_PREFIX};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use protocol::messages::restore_metadata_request::{
+    RestoreMetadataRequest, RestoredCredential, RestoredDeadLetterAuthor,
+};
+use std::collections::BTreeMap;
+use types::{ErrorCode, ProducerId, Uuid};
+
+const MAX_ITEMS_PER_REQUEST: usize = 500;
+
+impl RestorePlan {
+    /// Fails if the backup has ACLs that the cluster cannot enforce, because it would expose the records to everyone.
+    pub(super) async fn check_acls(&self) -> Result<(), BackupError> {
+        if self.backup.acls.is_empty() {
+            return Ok(());
+        }
+        match self.admin.acls(&AclFilter::MATCH_ALL).await {
+            Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => Err(BackupError::Rejected(
+                "the backup has ACLs, but the cluster has no authorizer; set authorizer.class.name".to_owned(),
+            )),
+            listed => Ok(listed.map(drop)?),
+        }
+    }
+
+    /// Restores the producer IDs, and the defaults that topics depend on. The topic policy comes later, because it may
+    /// be newer than some of the topics.
+    pub(super) async fn restore_cluster_defaults(&mut self) -> Result<(), BackupError> {
+        let next_producer_id = self.backup.next_producer_id.saturating_add(ProducerId::RESTORE_GAP);
+        self.restore_metadata(&RestoreMetadataRequest { next_producer_id, ..Default::default() }).await?;
+        let mut configs = self.backup.cluster_configs.clone();
+        configs.retain(|name, _| !name.starts_with(TOPIC_POLICY_PREFIX));
+        self.restore_configs(&ConfigResource::Broker(None), configs).await
+    }
+
+    pub(super) async fn restore_remaining_configs(&mut self) -> Result<(), BackupError> {
+        let mut policy = self.backup.cluster_configs.clone();
+        policy.retain(|name, _| name.starts_with(TOPIC_POLICY_PREFIX));
+        self.restore_configs(&ConfigResource::Broker(None), policy).await?;
+        for (name, configs) in self.backup.client_metrics.clone() {
+            self.restore_configs(&ConfigResource::ClientMetrics(name), configs).await?;
+        }
+        for (group, mut configs) in self.backup.group_configs.clone() {
+            let author = configs.remove(DLQ_AUTHOR_CONFIG).map(Into::into);
+            self.restore_configs(&ConfigResource::Group(group.clone()), configs).await?;
+            // Otherwise dead-letter records would be written with the permissions of the user who runs the restore.
+            let dead_letter_authors =
+                vec![RestoredDeadLetterAuthor { group_id: group.into(), author, ..Default::default() }];
+            self.restore_metadata(&RestoreMetadataRequest { dead_letter_authors, ..Default::default() }).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn restore_groups(&self) -> Result<(), BackupError> {
+        let names = self.backup.topics.iter().map(|topic| (topic.id, &topic.name)).collect();
+        let restored = stream::iter(&self.backup.groups).map(|(id, group)| self.restore_group(id, group, &names));
+        restored.buffer_unordered(MAX_CONCURRENCY).try_collect().await
+    }
+
+    /// Restores users, quotas and ACLs. The ACLs come last, because they may restrict the user who runs the restore.
+    pub(super) async fn restore_security(&mut self) -> Result<(), BackupError> {
+        for users in self.backup.users.clone().chunks(MAX_ITEMS_PER_REQUEST) {
+            let credentials = users.iter().map(|user| RestoredCredential {
+                name: user.name.as_str().into(),
+                mechanism: user.mechanism,
+                iterations: user.iterations,
+                salt: user.salt.as_slice().into(),
+                stored_key: user.stored_key.as_slice().into(),
+                server_key: user.server_key.as_slice().into(),
+                ..RestoredCredential::default()
+            });
+            self.restore_metadata(&RestoreMetadataRequest { credentials: credentials.collect(), ..Default::default() })
+                .await?;
+        }
+        let invalid = |kind| BackupError::Rejected(format!("the backup has an invalid {kind}"));
+        for quota in &self.backup.quotas {
+            let values = quota.values.iter().map(|(name, value)| Some((name.clone(), Some(value.parse().ok()?))));
+            self.admin
+                .alter_quotas(&quota.entity, &values.collect::<Option<_>>().ok_or_else(|| invalid("quota"))?)
+                .await?;
+        }
+        for acls in self.backup.acls.chunks(MAX_ITEMS_PER_REQUEST) {
+            let acls = acls.iter().map(|acl| Acl::from_codes(acl.codes, &acl.resource, &acl.principal, &acl.host));
+            self.admin.create_acls(&acls.collect::<Option<Vec<_>>>().ok_or_else(|| invalid("ACL"))?).await?;
+        }
+        Ok(())
+    }
+
+    async fn restore_group(
+        &self,
+        id: &str,
+        group: &GroupBackup,
+        names: &BTreeMap<Uuid, &String>,
+    ) -> Result<(), BackupError> {
+        let offsets = group.offsets.iter().filter_map(|entry| {
+            let offset = self.logs.get(&(entry.topic_id, entry.partition))?.clamp(entry.offset);
+            let committed = CommittedOffset { offset, leader_epoch: -1, metadata: entry.metadata.clone() };
+            Some(((names[&entry.topic_id].clone(), entry.partition), committed))
+        });
+        let offsets: BTreeMap<_, _> = offsets.collect();
+        let restored = if offsets.is_empty() {
+            Ok(())
+        } else if group.is_share_group {
+            self.admin.alter_share_offsets(id, &offsets.into_iter().map(|(tp, at)| (tp, at.offset)).collect()).await
+        } else {
+            self.admin.commit_group_offsets(id, &offsets).await
+        };
+        restored.map_err(|error| match error.code() {
+            Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup) => {
+                BackupError::Rejected(format!("cannot restore the offsets of group {id}: stop its consumers"))
+            }
+            _ => error.into(),
+        })
+    }
+
+    async fn restore_metadata(&mut self, request: &RestoreMetadataRequest<'_>) -> Result<(), BackupError> {
+        self.warnings.extend(self.admin.restore_metadata(request).await?);
+        Ok(())
+    }
+
+    /// Sets configs together, or else one by one, so that a value that this cluster rejects does not block the restore.
+    async fn restore_configs(&mut self, resource: &ConfigResource, configs: Configs) -> Result<(), BackupError> {
+        let is_invalid =
+            |error: &client::Error| matches!(error.code(), Some(ErrorCode::InvalidConfig | ErrorCode::InvalidRequest));
+        let changes: BTreeMap<_, _> = configs.into_iter().map(|(name, value)| (name, Some(value))).collect();
+        match self.admin.alter_configs(resource, &changes).await {
+            Err(error) if is_invalid(&error) => {}
+            altered => return Ok(altered?),
+        }
+        for (name, value) in changes {
+            match self.admin.alter_configs(resource, &BTreeMap::from([(name.clone(), value)])).await {
+                Err(error) if is_invalid(&error) => self.warnings.push(format!("{name} was not restored: {error}")),
+                altered => altered?,
+            }
+        }
+        Ok(())
+    }
+}

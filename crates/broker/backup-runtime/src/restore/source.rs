@@ -1,0 +1,79 @@
+//! Selects the backup to restore, and checks that its cluster has stopped before a takeover.
+
+use crate::error::BackupError;
+use crate::store::BackupStore;
+use backup::{Backup, BackupName, Heartbeat, InstanceId};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::Instant;
+use types::Uuid;
+
+const HEARTBEAT_POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Reads the backup `id`, or else the latest intact backup of the only current cluster other than `target`.
+pub(super) async fn select_backup(
+    store: &BackupStore,
+    id: Option<Uuid>,
+    target: Option<InstanceId>,
+    warnings: &mut Vec<String>,
+) -> Result<(BackupName, Backup), BackupError> {
+    let mut names = store.list_backups(None).await?;
+    names.retain(|name| Some(name.instance) != target && id.is_none_or(|id| name.id == id));
+    let mut latest = Vec::new();
+    for of_cluster in names.chunk_by(|a, b| a.instance == b.instance) {
+        latest.extend(store.read_latest(of_cluster, warnings).await?);
+    }
+    let location = format!("{}/{}", store.objects.location(), store.prefix());
+    let (summary, details) = match <[_; 1]>::try_from(backup::current_backups(latest)) {
+        Ok([only]) => return Ok(only),
+        Err(none) if none.is_empty() => {
+            let which = id.map_or("backup".to_owned(), |id| format!("backup {id}"));
+            (format!("found no intact {which} of another cluster in {location}"), warnings.clone())
+        }
+        Err(mut several) => {
+            several.sort_by_key(|(_, backup)| -backup.time_ms);
+            let lines = several.iter().map(|(name, backup)| {
+                format!("--backup={} (cluster {}, {} topics)", name.id, backup.cluster_id, backup.topics.len())
+            });
+            (format!("{location} has backups of several clusters; choose one of these, newest first:"), lines.collect())
+        }
+    };
+    Err(BackupError::Rejected([vec![summary], details].concat().join("\n  ")))
+}
+
+/// Returns `source` and every cluster that shares segments with it through a takeover, once their heartbeats show that
+/// they have stopped. Returns none if `target` has already taken over.
+pub(super) async fn stopped_owners(
+    store: &BackupStore,
+    source: InstanceId,
+    target: Option<InstanceId>,
+    now_ms: i64,
+    progress: &dyn Fn(&str),
+) -> Result<BTreeMap<InstanceId, Option<Heartbeat>>, BackupError> {
+    let (ownership, mut owners) = (store.read_ownership(source).await?, BTreeMap::new());
+    if let Some(ours) = ownership.as_ref().filter(|ownership| Some(ownership.owner) == target)
+        && store.read_ownership(ours.owner).await?.as_ref() == Some(ours)
+    {
+        return Ok(owners);
+    }
+    let related = ownership.into_iter().flat_map(|ownership| ownership.former.into_keys().chain([ownership.owner]));
+    for instance in related.chain([source]).filter(|instance| Some(*instance) != target) {
+        owners.insert(instance, store.read_heartbeat(instance).await?);
+    }
+    let wait_ms = owners.values().flatten().map(|heartbeat| heartbeat.observation_ms(now_ms)).max().unwrap_or(0);
+    if wait_ms > 0 {
+        progress(&format!("checking for {} s that the old cluster has stopped", wait_ms / 1_000));
+    }
+    let deadline = Instant::now() + Duration::from_millis(wait_ms);
+    while Instant::now() < deadline {
+        tokio::time::sleep(HEARTBEAT_POLL_INTERVAL).await;
+        for (instance, last) in &owners {
+            if store.read_heartbeat(*instance).await? != *last {
+                let reason = "another cluster is still running with this key prefix; stop it, or give the new cluster \
+                              another rsm.config.key.prefix and use --from-prefix";
+                return Err(BackupError::Rejected(reason.to_owned()));
+            }
+        }
+    }
+    Ok(owners)
+}

@@ -1,0 +1,160 @@
+//! Creates the topics of a restore, and opens them to clients at its end.
+//!
+//! | a topic in the new cluster | the restore |
+//! |---|---|
+//! | is marked with the backup's ID | continues it |
+//! | has the restored leader epoch, while other topics are marked | leaves it: an earlier run has opened it |
+//! | has never had a record, such as a `_schemas` that the registry just created | replaces it if the backup has it |
+//! | is anything else | fails |
+
+use super::{MAX_CONCURRENCY, RestorePlan};
+use crate::error::BackupError;
+use backup::{InstanceId, TopicBackup};
+use client::{Admin, ConfigResource, Isolation, NewTopic, TopicMetadata};
+use config::{RestoreOrigin, RestoreSource};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use std::collections::BTreeMap;
+use types::{ErrorCode, Uuid};
+
+/// How often to try to replace an empty topic that a service or client keeps creating.
+const MAX_CREATE_ATTEMPTS: usize = 10;
+const MAX_TOPICS_PER_REQUEST: usize = 1_000;
+
+/// The topics of the new cluster before this run.
+pub(super) struct TargetTopics {
+    pub(super) instance: Option<InstanceId>,
+    topics: BTreeMap<String, TopicMetadata>,
+    /// The ID of the backup that each marked topic is being restored from.
+    marked: BTreeMap<String, Uuid>,
+    broker_count: i16,
+}
+
+impl TargetTopics {
+    /// Describes the cluster. Fails if it has records, unless it is being restored.
+    pub(super) async fn describe(admin: &Admin) -> Result<TargetTopics, BackupError> {
+        let cluster = admin.client().refresh_all().await?;
+        let (mut topics, mut marked) = (cluster.topics.clone(), BTreeMap::new());
+        topics.retain(|name, _| backup::is_backed_up(name));
+        for names in topics.keys().map(String::as_str).collect::<Vec<_>>().chunks(MAX_TOPICS_PER_REQUEST) {
+            let sources = admin.describe_topic_config(names, RestoreSource::CONFIG_NAME).await?;
+            marked
+                .extend(sources.into_iter().filter_map(|(name, text)| Some((name, RestoreSource::backup_id(&text)?))));
+        }
+        for name in topics.keys().filter(|_| marked.is_empty()) {
+            check_empty(admin, name).await?;
+        }
+        let instance = cluster.topics.get(remote_log::METADATA_TOPIC).map(|topic| InstanceId(topic.id));
+        Ok(TargetTopics {
+            instance,
+            topics,
+            marked,
+            broker_count: cluster.brokers.len().try_into().unwrap_or(i16::MAX),
+        })
+    }
+
+    /// Returns the backup of an interrupted restore, or else `requested`.
+    pub(super) fn backup_to_restore(&self, requested: Option<Uuid>) -> Result<Option<Uuid>, BackupError> {
+        let selected = requested.or(self.marked.values().next().copied());
+        match self.marked.iter().find(|(_, id)| Some(**id) != selected) {
+            None => Ok(selected),
+            Some((topic, id)) => Err(BackupError::Rejected(format!(
+                "topic {topic} is being restored from backup {id}; to restore another one, start with an empty cluster"
+            ))),
+        }
+    }
+
+    fn is_opened(&self, topic: &TopicBackup) -> bool {
+        let first = self.topics.get(&topic.name).and_then(|existing| existing.partitions.first());
+        let is_restored = first.is_some_and(|first| first.leader_epoch >= topic.restored_epoch().0);
+        is_restored && !self.marked.is_empty() && !self.marked.contains_key(&topic.name)
+    }
+}
+
+impl RestorePlan {
+    /// Checks that the cluster accepts the topics, and warns about those that are not restored as they were.
+    pub(super) async fn check_topics(&mut self) -> Result<(), BackupError> {
+        let (topics, brokers) = (&self.backup.topics, self.target.broker_count);
+        let excluded = topics.iter().filter_map(|topic| Some((&topic.name, topic.coverage.exclusion_reason()?)));
+        self.warnings.extend(excluded.map(|(name, reason)| format!("topic {name}: {reason}")));
+        let reduced = topics.iter().filter(|topic| topic.replication_factor > brokers).count();
+        if reduced > 0 {
+            self.warnings.push(format!(
+                "the replication factor of {reduced} of {} topics is reduced to {brokers}, the number of brokers",
+                topics.len()
+            ));
+        }
+        for topic in topics.iter().filter(|topic| !self.target.topics.contains_key(&topic.name)) {
+            // The validity of a config can depend on cluster-wide defaults that are not restored yet.
+            if let Err(error) = self.admin.create_topic(&self.new_topic(topic), true).await
+                && !matches!(error.code(), Some(ErrorCode::InvalidConfig | ErrorCode::TopicAlreadyExists))
+            {
+                return Err(error.into());
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn has_opened_topics(&self) -> bool {
+        self.backup.topics.iter().any(|topic| self.target.is_opened(topic))
+    }
+
+    /// Creates the missing topics, and returns the new topic IDs by those in the backup.
+    pub(super) async fn create_topics(&self) -> Result<BTreeMap<Uuid, Uuid>, BackupError> {
+        let created =
+            stream::iter(&self.backup.topics).map(async |topic| Ok((topic.id, self.create_topic(topic).await?)));
+        created.buffer_unordered(MAX_CONCURRENCY).try_collect().await
+    }
+
+    pub(super) async fn open_topics(&self) -> Result<(), BackupError> {
+        let removal = BTreeMap::from([(RestoreSource::CONFIG_NAME.to_owned(), None)]);
+        let opened = stream::iter(&self.backup.topics)
+            .map(async |topic| self.admin.alter_configs(&ConfigResource::Topic(topic.name.clone()), &removal).await);
+        Ok(opened.buffer_unordered(MAX_CONCURRENCY).try_collect().await?)
+    }
+
+    async fn create_topic(&self, topic: &TopicBackup) -> Result<Uuid, BackupError> {
+        let name = &topic.name;
+        if let Some(existing) = self.target.topics.get(name).filter(|_| self.target.marked.contains_key(name)) {
+            return Ok(existing.id);
+        }
+        for _ in 0..MAX_CREATE_ATTEMPTS {
+            match self.admin.create_topic(&self.new_topic(topic), false).await {
+                Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {}
+                created => return Ok(created?.id),
+            }
+            match check_empty(&self.admin, name).await {
+                Ok(()) => self.admin.delete_topic(name).await?,
+                // The topic is so new that the broker does not know it yet.
+                Err(BackupError::Cluster(error)) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Err(BackupError::Rejected(format!("a client keeps creating topic {name}; stop all clients")))
+    }
+
+    fn new_topic(&self, topic: &TopicBackup) -> NewTopic {
+        let source =
+            RestoreSource { origin: RestoreOrigin::Backup(self.name.id), leader_epoch: topic.restored_epoch() };
+        let mut configs = topic.configs.clone();
+        configs.insert(RestoreSource::CONFIG_NAME.to_owned(), source.to_string());
+        NewTopic {
+            name: topic.name.clone(),
+            partitions: Some(topic.partitions.len().try_into().unwrap_or(i32::MAX)),
+            replication_factor: Some(topic.replication_factor.min(self.target.broker_count)),
+            configs,
+            ..NewTopic::default()
+        }
+    }
+}
+
+async fn check_empty(admin: &Admin, topic: &str) -> Result<(), BackupError> {
+    for partition in admin.describe_topic(topic).await?.partitions {
+        if admin.client().offset_range(topic, partition.partition, Isolation::ReadUncommitted).await?.1 > 0 {
+            return Err(BackupError::Rejected(format!(
+                "the cluster is not empty: topic {topic} has been written to or restored already; a backup can only be \
+                 restored into a new cluster"
+            )));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,188 @@
+//! Reads and writes the backup objects under one key prefix.
+
+use crate::error::BackupError;
+use backup::{
+    Backup, BackupName, CLUSTERS_DIR, FORMAT_VERSION, Heartbeat, InstanceId, Ownership, OwnershipStatus,
+    RETAINED_BACKUPS, cluster_dir, records_dir,
+};
+use remote_storage::{DataKey, RemoteSegmentStore, RemoteStorageError};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+const HEARTBEAT: &str = "heartbeat";
+const OWNERSHIP: &str = "ownership";
+
+/// The backups under the key prefix of an object store. Keys in this interface do not include the prefix.
+pub struct BackupStore {
+    pub(crate) objects: Arc<RemoteSegmentStore>,
+}
+
+impl BackupStore {
+    /// Wraps a store without sending any request.
+    #[must_use]
+    pub fn new(objects: Arc<RemoteSegmentStore>) -> BackupStore {
+        BackupStore { objects }
+    }
+
+    /// Lists the backups of one cluster or of all, sorted by cluster and then from oldest to newest.
+    ///
+    /// # Errors
+    /// Fails on an object store error.
+    pub async fn list_backups(&self, instance: Option<InstanceId>) -> Result<Vec<BackupName>, BackupError> {
+        let keys = self.list(&instance.map_or(CLUSTERS_DIR.to_owned(), cluster_dir)).await?;
+        Ok(keys.iter().filter_map(|key| BackupName::parse(key)).collect())
+    }
+
+    /// Reads the last of `names` that is intact, and adds a message to `skipped` for each one after it.
+    ///
+    /// # Errors
+    /// Fails on an object store error, or if a backup needs another key pair or a later release.
+    pub async fn read_latest(
+        &self,
+        names: &[BackupName],
+        skipped: &mut Vec<String>,
+    ) -> Result<Option<(BackupName, Backup)>, BackupError> {
+        for name in names.iter().rev() {
+            match self.read_backup(*name).await {
+                Err(error) if error.is_damage() => skipped.push(format!("skipped backup {}: {error}", name.id)),
+                read => return Ok(Some((*name, read?))),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Deletes the backups before a cluster's newest [`RETAINED_BACKUPS`], and the chunks that only they use.
+    ///
+    /// # Errors
+    /// Fails on an object store error.
+    pub async fn delete_old_backups(&self, instance: InstanceId) -> Result<(), BackupError> {
+        let names = self.list_backups(Some(instance)).await?;
+        let (old, retained) = names.split_at(names.len().saturating_sub(RETAINED_BACKUPS));
+        let Some(oldest) = retained.first() else { return Ok(()) };
+        let mut used = BTreeSet::new();
+        for name in retained {
+            match self.read_backup(*name).await {
+                // A damaged backup cannot be restored, so it needs no chunks.
+                Err(error) if error.is_damage() => {}
+                read => used.extend(read?.chunks().map(|chunk| chunk.key.clone())),
+            }
+        }
+        self.objects.delete_objects(old.iter().map(|name| self.full_key(&name.key()))).await?;
+        let unused = backup::unused_chunks(&self.list(&records_dir(instance)).await?, *oldest, &used);
+        Ok(self.objects.delete_objects(unused.iter().map(|key| self.full_key(key))).await?)
+    }
+
+    /// Returns whether a cluster has a backup, a heartbeat or an ownership object.
+    ///
+    /// # Errors
+    /// Fails on an object store error.
+    pub async fn has_objects(&self, instance: InstanceId) -> Result<bool, BackupError> {
+        Ok(!self.list(&cluster_dir(instance)).await?.is_empty())
+    }
+
+    /// Replaces a cluster's heartbeat.
+    ///
+    /// # Errors
+    /// Fails on an object store error.
+    pub async fn write_heartbeat(&self, instance: InstanceId, heartbeat: Heartbeat) -> Result<(), BackupError> {
+        self.write_unencrypted(instance, HEARTBEAT, &heartbeat).await
+    }
+
+    /// Determines a cluster's rights to the objects under the prefix. `now_ms` is the time since the Unix epoch.
+    ///
+    /// # Errors
+    /// Fails on an object store error, or if an ownership or heartbeat object is corrupt.
+    pub async fn ownership_status(&self, instance: InstanceId, now_ms: i64) -> Result<OwnershipStatus, BackupError> {
+        let Some(ownership) = self.read_ownership(instance).await? else { return Ok(OwnershipStatus::Exclusive) };
+        if ownership.owner != instance {
+            return Ok(OwnershipStatus::Superseded);
+        }
+        let mut status = OwnershipStatus::Exclusive;
+        for former in ownership.former.keys().copied() {
+            let (copy, heartbeat) = (self.read_ownership(former).await?, self.read_heartbeat(former).await?);
+            status = status.max(ownership.status(former, copy.as_ref(), heartbeat, now_ms));
+        }
+        Ok(status)
+    }
+
+    pub(crate) async fn read_heartbeat(&self, instance: InstanceId) -> Result<Option<Heartbeat>, BackupError> {
+        self.read_optional(instance, HEARTBEAT).await
+    }
+
+    pub(crate) async fn read_ownership(&self, instance: InstanceId) -> Result<Option<Ownership>, BackupError> {
+        self.read_optional(instance, OWNERSHIP).await
+    }
+
+    /// Writes the copies of the former owners and then that of the owner, whose presence thus implies the others.
+    pub(crate) async fn write_ownership(&self, ownership: &Ownership) -> Result<(), BackupError> {
+        for instance in ownership.former.keys().chain([&ownership.owner]) {
+            self.write_unencrypted(*instance, OWNERSHIP, ownership).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn read_backup(&self, name: BackupName) -> Result<Backup, BackupError> {
+        #[derive(Deserialize)]
+        struct Versioned {
+            version: u32,
+        }
+        let (key, json) = (name.key(), self.read(&name.key()).await?);
+        match from_json::<Versioned>(&key, &json)?.version {
+            FORMAT_VERSION => from_json(&key, &json),
+            other => Err(BackupError::Rejected(format!("{key} has format version {other}; use a later release"))),
+        }
+    }
+
+    pub(crate) async fn read(&self, key: &str) -> Result<Vec<u8>, BackupError> {
+        Ok(self.objects.get_document(&self.full_key(key)).await?)
+    }
+
+    /// Writes an object with the store's encryption and upload rate limit, and reads it back.
+    pub(crate) async fn write(&self, key: &str, contents: &[u8], bytes_per_second: u64) -> Result<(), BackupError> {
+        let stored =
+            self.objects.put_document(&self.full_key(key), contents, &self.objects.generate_data_key()?).await?;
+        self.objects.throttle(stored, bytes_per_second.min(self.objects.settings().upload_bytes_per_second)).await;
+        match self.read(key).await? == contents {
+            true => Ok(()),
+            false => Err(BackupError::Rejected(format!("the object store returned other data for {key}"))),
+        }
+    }
+
+    pub(crate) async fn list(&self, dir: &str) -> Result<BTreeSet<String>, BackupError> {
+        let listed = self.objects.list_prefix(&self.full_key(dir)).await?;
+        Ok(listed.iter().filter_map(|(key, _)| key.strip_prefix(self.prefix())).map(str::to_owned).collect())
+    }
+
+    /// Returns the key prefix as it appears in listings.
+    pub(crate) fn prefix(&self) -> &str {
+        self.objects.settings().prefix.trim_start_matches('/')
+    }
+
+    fn full_key(&self, key: &str) -> String {
+        format!("{}{key}", self.prefix())
+    }
+
+    async fn read_optional<T: DeserializeOwned>(&self, of: InstanceId, file: &str) -> Result<Option<T>, BackupError> {
+        let key = cluster_dir(of) + file;
+        match self.read(&key).await {
+            Err(BackupError::Store(RemoteStorageError::NotFound(_))) => Ok(None),
+            read => from_json(&key, &read?).map(Some),
+        }
+    }
+
+    async fn write_unencrypted(&self, of: InstanceId, file: &str, value: &impl Serialize) -> Result<(), BackupError> {
+        let key = self.full_key(&(cluster_dir(of) + file));
+        self.objects.put_document(&key, &to_json(value), &DataKey::UNENCRYPTED).await?;
+        Ok(())
+    }
+}
+
+pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("all maps in backup objects should have string keys")
+}
+
+fn from_json<T: DeserializeOwned>(key: &str, json: &[u8]) -> Result<T, BackupError> {
+    serde_json::from_slice(json).map_err(|error| BackupError::Rejected(format!("failed to parse {key}: {error}")))
+}

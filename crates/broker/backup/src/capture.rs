@@ -1,0 +1,212 @@
+//! Decides what a new backup contains, and reports what it lacks.
+
+use crate::format::{
+    AclBackup, Backup, Configs, Coverage, FORMAT_VERSION, LogCopy, PartitionBackup, QuotaBackup, RecordChunk,
+    TopicBackup, UserBackup,
+};
+use config::{RestoreSource, TopicConfig};
+use metadata::{MetadataImage, TopicImage};
+use std::collections::{BTreeMap, BTreeSet};
+use types::{ConfigError, LeaderEpoch, Offset, Uuid};
+
+/// The schema registry's topic. It is copied whatever its size.
+pub const SCHEMAS_TOPIC: &str = "_schemas";
+
+const TOPIC_RESOURCE_TYPE: i8 = 2;
+const BROKER_RESOURCE_TYPE: i8 = 4;
+const CLIENT_METRICS_RESOURCE_TYPE: i8 = 16;
+const GROUP_RESOURCE_TYPE: i8 = 32;
+/// The number of chunks that may follow a full copy. It bounds the requests of a restore.
+const MAX_INCREMENTAL_CHUNKS: usize = 500;
+/// The bytes by which the increments may exceed the full copy, so that small logs are not copied again and again.
+const INCREMENT_ALLOWANCE_BYTES: u64 = 16 << 20;
+
+/// Returns whether backups include a topic. They omit the topics whose records only make sense in their own cluster.
+#[must_use]
+pub fn is_backed_up(topic: &str) -> bool {
+    const OMITTED: [&str; 4] =
+        [remote_log::METADATA_TOPIC, "__thalweg_group_lag", "__thalweg_mirrors", "_thalweg_sql_status"];
+    !metadata::is_internal_topic(topic) && !OMITTED.contains(&topic)
+}
+
+/// Returns whether any topic is still being restored from a backup.
+#[must_use]
+pub fn is_restore_in_progress(image: &MetadataImage) -> bool {
+    let topics = image.config_resources(TOPIC_RESOURCE_TYPE);
+    let mut configs = topics.flat_map(|topic| image.configs(TOPIC_RESOURCE_TYPE, topic));
+    configs.any(|(name, value)| name == RestoreSource::CONFIG_NAME && RestoreSource::backup_id(value).is_some())
+}
+
+impl Backup {
+    /// Creates a backup of the metadata in `image`, without records or group offsets. `node_config` looks up the broker
+    /// configs that topics fall back to.
+    ///
+    /// # Errors
+    /// Fails if a topic has an invalid config.
+    pub fn from_image(
+        image: &MetadataImage,
+        node_config: &dyn Fn(&str) -> Option<String>,
+        copies_compacted: bool,
+    ) -> Result<Backup, ConfigError> {
+        let by_resource =
+            |kind| image.config_resources(kind).map(|name| (name.to_owned(), configs_of(image, kind, name))).collect();
+        let topics = image.topics().iter().filter(|topic| is_backed_up(topic.name()));
+        let topics = topics.map(|topic| capture_topic(image, topic, node_config, copies_compacted));
+        let mut topics = topics.collect::<Result<Vec<_>, _>>()?;
+        topics.sort_by(|a, b| a.name.cmp(&b.name));
+        let users = image.scram_credentials().map(|user| UserBackup {
+            name: user.name.to_string(),
+            mechanism: user.mechanism,
+            iterations: user.iterations,
+            salt: user.salt.to_vec(),
+            stored_key: user.stored_key.to_vec(),
+            server_key: user.server_key.to_vec(),
+        });
+        let acls = image.acls().map(|acl| AclBackup {
+            codes: [acl.resource_type, acl.pattern_type, acl.operation, acl.permission_type],
+            resource: acl.resource_name.to_string(),
+            principal: acl.principal.to_string(),
+            host: acl.host.to_string(),
+        });
+        let quotas = image.quota_entities().map(|entity| QuotaBackup {
+            entity: entity.clone(),
+            values: image.entity_quotas(entity).map(|(name, value)| (name.to_owned(), value.to_string())).collect(),
+        });
+        Ok(Backup {
+            version: FORMAT_VERSION,
+            topics,
+            cluster_configs: configs_of(image, BROKER_RESOURCE_TYPE, ""),
+            group_configs: by_resource(GROUP_RESOURCE_TYPE),
+            client_metrics: by_resource(CLIENT_METRICS_RESOURCE_TYPE),
+            users: users.collect(),
+            acls: acls.collect(),
+            quotas: quotas.collect(),
+            next_producer_id: image.next_producer_id(),
+            ..Backup::default()
+        })
+    }
+
+    /// Starts this backup with the partitions and groups of the previous one, so that whatever cannot be read now keeps
+    /// its earlier state. Drops each log copy that has a chunk whose key is not in `stored_chunks`.
+    pub fn inherit(&mut self, previous: Option<Backup>, stored_chunks: &BTreeSet<String>) {
+        let none = || Backup { time_ms: self.time_ms, groups_complete_at_ms: self.time_ms, ..Backup::default() };
+        let Backup { time_ms, topics, groups, groups_complete_at_ms, .. } = previous.unwrap_or_else(none);
+        (self.groups, self.groups_complete_at_ms) = (groups, groups_complete_at_ms);
+        let mut earlier: BTreeMap<Uuid, TopicBackup> = topics.into_iter().map(|topic| (topic.id, topic)).collect();
+        for topic in &mut self.topics {
+            let mut inherited = earlier.remove(&topic.id).into_iter().flat_map(|topic| topic.partitions);
+            for partition in &mut topic.partitions {
+                let new = PartitionBackup { complete_at_ms: time_ms, ..PartitionBackup::default() };
+                *partition = inherited.next().unwrap_or(new);
+                let is_stored = partition.copy.chunks.iter().all(|chunk| stored_chunks.contains(&chunk.key));
+                if topic.coverage != Coverage::Copied || !is_stored {
+                    partition.copy = LogCopy::default();
+                }
+            }
+        }
+    }
+
+    /// Returns the time (ms) before which all group offsets and all records are backed up, except for the topics that
+    /// their configs exclude.
+    #[must_use]
+    pub fn complete_at_ms(&self) -> i64 {
+        let included = self.topics.iter().filter(|topic| topic.coverage.exclusion_reason().is_none());
+        let times = included.flat_map(|topic| &topic.partitions).map(|partition| partition.complete_at_ms);
+        times.fold(self.groups_complete_at_ms, i64::min)
+    }
+
+    /// Describes what this backup failed to store, with one line for the groups and at most one for each topic.
+    #[must_use]
+    pub fn problems(&self) -> Vec<String> {
+        let of_topics = self.topics.iter().filter_map(|topic| {
+            let partitions = topic.partitions.iter().enumerate();
+            let mut failed = partitions.filter_map(|(index, partition)| Some((index, partition.problem.as_ref()?)));
+            let (index, problem) = failed.next()?;
+            Some(match failed.count() {
+                0 => format!("{}-{index}: {problem}", topic.name),
+                others => format!("{}-{index} and {others} more: {problem}", topic.name),
+            })
+        });
+        self.groups_problem.iter().map(|problem| format!("group offsets: {problem}")).chain(of_topics).collect()
+    }
+
+    /// Returns the chunks of all copied partitions.
+    pub fn chunks(&self) -> impl Iterator<Item = &RecordChunk> {
+        self.topics.iter().flat_map(|topic| &topic.partitions).flat_map(|partition| &partition.copy.chunks)
+    }
+}
+
+impl Coverage {
+    /// Explains why backups lack some or all of the topic's records. Returns `None` if they are meant to have all.
+    #[must_use]
+    pub fn exclusion_reason(self) -> Option<&'static str> {
+        match self {
+            Coverage::Tiered | Coverage::Copied => None,
+            Coverage::TieredWithDelay => {
+                Some("recent records are not backed up: remote.copy.lag.ms or remote.log.copy.disable is set")
+            }
+            Coverage::CopyDisabled => Some("records are not backed up: thalweg.backup.compacted.max.bytes is 0"),
+            Coverage::NotTiered => Some("records are not backed up: remote.storage.enable is false"),
+        }
+    }
+}
+
+impl PartitionBackup {
+    /// Returns the offset from which the log copy can be continued, or `None` if the log must be copied in full. The
+    /// other fields must describe the current log.
+    #[must_use]
+    pub fn copy_resume_offset(&self, now_ms: i64, delete_retention_ms: i64) -> Option<i64> {
+        let last = self.copy.chunks.last()?;
+        let is_prefix = (self.log_start + 1..=self.high_watermark).contains(&last.end_offset)
+            && self.epoch_history().epoch_for_offset(Offset(last.end_offset - 1)) == Some(LeaderEpoch(last.last_epoch));
+        let (full, increments) = self.copy.chunks.split_at_checked(self.copy.full_copy_chunks)?;
+        let is_unchanged = increments.is_empty() && last.end_offset == self.high_watermark;
+        // After this time, compaction may have removed a tombstone that the copy has not seen.
+        let is_recent = now_ms.saturating_sub(self.copy.started_at_ms) < delete_retention_ms;
+        let bytes = |chunks: &[RecordChunk]| chunks.iter().map(|chunk| chunk.bytes).sum::<u64>();
+        let is_small =
+            increments.len() < MAX_INCREMENTAL_CHUNKS && bytes(increments) <= bytes(full) + INCREMENT_ALLOWANCE_BYTES;
+        (is_prefix && (is_unchanged || (is_recent && is_small))).then_some(last.end_offset)
+    }
+}
+
+fn configs_of(image: &MetadataImage, kind: i8, resource: &str) -> Configs {
+    image.configs(kind, resource).map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+}
+
+fn capture_topic(
+    image: &MetadataImage,
+    topic: &TopicImage,
+    node_config: &dyn Fn(&str) -> Option<String>,
+    copies_compacted: bool,
+) -> Result<TopicBackup, ConfigError> {
+    let name = topic.name().to_string();
+    let mut configs = configs_of(image, TOPIC_RESOURCE_TYPE, &name);
+    configs.retain(|key, _| {
+        key != RestoreSource::CONFIG_NAME
+            && !key.starts_with("thalweg.mirror.")
+            && !key.ends_with(".throttled.replicas")
+    });
+    let config = TopicConfig::resolve(node_config, &configs).map_err(|error| format!("topic {name}: {error}"))?;
+    let coverage = match config.remote_log {
+        Some(remote) if remote.copy_enabled && (remote.copy_lag_ms == 0 || remote.copy_lag_bytes == 0) => {
+            Coverage::Tiered
+        }
+        Some(_) => Coverage::TieredWithDelay,
+        None if name == SCHEMAS_TOPIC || (config.is_compacted && copies_compacted) => Coverage::Copied,
+        None if config.is_compacted => Coverage::CopyDisabled,
+        None => Coverage::NotTiered,
+    };
+    let partitions = || topic.partitions_from(0).map(|(_, partition)| partition);
+    let replicas = partitions().map(|partition| partition.replicas.len() - partition.adding.len()).max();
+    Ok(TopicBackup {
+        name,
+        id: topic.id(),
+        replication_factor: i16::try_from(replicas.unwrap_or(1)).unwrap_or(i16::MAX),
+        leader_epoch: partitions().map(|partition| partition.leader_epoch.0).max().unwrap_or(0),
+        configs,
+        delete_retention_ms: config.delete_retention_ms,
+        coverage,
+        partitions: vec![PartitionBackup::default(); topic.partition_count()],
+    })
+}
