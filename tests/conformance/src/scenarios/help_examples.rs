@@ -30,10 +30,14 @@ const MIRROR_SOURCES: [(&str, &str); 2] =
 const UNAUTHENTICATED_ERROR: &str = "DELEGATION_TOKEN_REQUEST_NOT_ALLOWED";
 /// The help examples that cannot succeed on this single-node cluster without authentication, each with the error that
 /// it must print.
-const EXPECTED_FAILURES: [(&str, &str); 12] = [
+const EXPECTED_FAILURES: [(&str, &str); 16] = [
     ("thalweg cluster drain 3", "broker 3 does not exist"),
     ("thalweg cluster drain 3 --execute", "broker 3 does not exist"),
     ("thalweg topic undelete rides", "topic rides already exists"),
+    ("thalweg cluster backup", "backups need tiered storage"),
+    ("thalweg cluster backup --now", "backups need tiered storage"),
+    ("thalweg cluster restore --config server.properties --take-over", "server.properties"),
+    ("thalweg cluster restore --config server.properties --from-prefix production/ --dry-run", "server.properties"),
     ("thalweg cluster unregister 3", "BROKER_ID_NOT_REGISTERED"),
     ("thalweg cluster add-controller 4", "node 4 is not replicating the metadata log"),
     ("thalweg cluster remove-controller 4", "node 4 is not a voter"),

@@ -1,10 +1,12 @@
 //! `thalweg cluster`.
 
+mod backup;
 mod controllers;
 mod describe;
 mod health;
 mod inspect;
 mod reassignment;
+mod restore;
 
 use clap::Subcommand;
 use cli_common::examples;
@@ -13,6 +15,7 @@ use cli_common::output::{self, Failure};
 use client::{Admin, FeatureLevel};
 use metadata::MetadataVersion;
 use reassignment::ExecutionArgs;
+use restore::RestoreArgs;
 use serde_json::{Value, json};
 
 #[derive(Subcommand)]
@@ -130,6 +133,26 @@ pub(crate) enum ClusterCommand {
         #[command(flatten)]
         connection: ConnectionArgs,
     },
+    /// Show the latest backup in tiered storage and what it lacks, or take one; fails if it is missing or incomplete
+    #[command(after_help = examples!("thalweg cluster backup", "thalweg cluster backup --now"))]
+    Backup {
+        /// Take a backup and wait for it
+        #[arg(long)]
+        now: bool,
+        #[command(flatten)]
+        connection: ConnectionArgs,
+    },
+    /// Restore a backup from tiered storage into a new, empty cluster
+    #[command(after_help = examples!(
+        "thalweg cluster restore --config server.properties --take-over",
+        "thalweg cluster restore --config server.properties --from-prefix production/ --dry-run",
+    ))]
+    Restore {
+        #[command(flatten)]
+        restore: RestoreArgs,
+        #[command(flatten)]
+        connection: ConnectionArgs,
+    },
     /// Show the API versions that brokers support
     #[command(after_help = examples!("thalweg cluster api-versions"))]
     ApiVersions {
@@ -182,6 +205,8 @@ impl ClusterCommand {
             | ClusterCommand::LogDirs { connection, .. }
             | ClusterCommand::Quorum { connection }
             | ClusterCommand::Features { connection, .. }
+            | ClusterCommand::Backup { connection, .. }
+            | ClusterCommand::Restore { connection, .. }
             | ClusterCommand::ApiVersions { connection }
             | ClusterCommand::AddController { connection, .. }
             | ClusterCommand::RemoveController { connection, .. }
@@ -221,6 +246,8 @@ pub(crate) async fn run(command: ClusterCommand) -> Result<(), Failure> {
             )
             .await
         }
+        ClusterCommand::Backup { now, .. } => backup::run(&admin, now, format).await,
+        ClusterCommand::Restore { restore, .. } => restore::run(&admin, restore, format).await,
         ClusterCommand::ApiVersions { .. } => inspect::api_versions(&admin, format).await,
         ClusterCommand::AddController { controller, at, .. } => {
             controllers::add_controller(&admin, controller, at.as_deref(), format).await
