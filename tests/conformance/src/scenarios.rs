@@ -7,6 +7,7 @@ mod cli_commands;
 mod cli_usability;
 mod cluster;
 mod cluster_commands;
+mod cluster_restore;
 mod cluster_tools;
 mod codecs;
 mod console;
@@ -270,6 +271,7 @@ pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
     ("sql_shell_and_console_act_as_their_user", permissions::sql_shell_and_console_act_as_user),
     ("http_services_serve_openapi_and_server_sent_events", http::sse_and_openapi),
     ("tiered_records_survive_a_failing_s3_and_their_topics_deletion", tiered_storage::works_with_flaky_s3),
+    ("cluster_is_restored_from_s3_after_losing_every_disk", cluster_restore::survives_loss_of_all_disks),
     ("tiered_records_are_read_from_azure", tiered_storage::works_with_azure),
     ("http_rest_proxy_survives_request_timeouts_and_topic_recreation", http::rest_state_outlives_requests),
     (

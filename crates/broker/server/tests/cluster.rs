@@ -5,6 +5,7 @@ extern crate streams as thalweg_streams;
 
 mod cluster {
     pub(crate) mod authentication;
+    mod backups;
     mod balancing;
     mod compaction;
     mod controllers;

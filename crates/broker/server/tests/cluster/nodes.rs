@@ -178,6 +178,11 @@ impl Cluster {
         self.configs.extend(configs);
     }
 
+    /// Gives the nodes other random seeds, so that clusters with different `number`s generate different IDs.
+    pub(crate) fn vary_seeds(&mut self, number: u64) {
+        self.members.iter_mut().for_each(|member| member.start_count += number * 100);
+    }
+
     /// Adds a second listener for nodes started from now on.
     pub(crate) fn add_listener(&mut self, name: &'static str) {
         self.second_listener = Some(name);

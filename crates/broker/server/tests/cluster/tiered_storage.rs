@@ -84,7 +84,7 @@ async fn offset_for_timestamp(client: &Client, timestamp: i64) -> i64 {
 }
 
 /// Lists all objects under a directory.
-fn list_objects(dir: &Path) -> Vec<PathBuf> {
+pub(super) fn list_objects(dir: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     entries.flat_map(|path| if path.is_dir() { list_objects(&path) } else { vec![path] }).collect()
 }

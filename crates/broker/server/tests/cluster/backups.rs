@@ -1,0 +1,407 @@
+//! Cluster backups and restores, with a directory as the object store.
+
+use super::nodes::{Cluster, QuorumLayout, SINGLE_NODE_CONFIGS, features_at, wait_until};
+use super::tiered_storage::{list_objects, tiered_storage_configs};
+use crate::{WAIT_TIMEOUT, connect_client, create, produce, read_partition_values, set_config};
+use backup_runtime::{BackupError, RestoreOptions, RestorePlan};
+use client::acl::Acl;
+use client::{
+    Admin, CommittedOffset, ConfigResource, Isolation, NewTopic, Producer, ProducerOptions, ProducerRecord,
+    TransactionOptions,
+};
+use config::{Properties, TieredStorageConfig};
+use metadata::MetadataVersion;
+use protocol::messages::cluster_backup_response::BackupSummary;
+use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use protocol::messages::prepare_backup_request::PrepareBackupRequest;
+use protocol::messages::restore_partition_request::RestorePartitionRequest;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use test_util::TempDir;
+use types::{ErrorCode, ProducerId};
+
+type Configs = &'static [(&'static str, &'static str)];
+
+const TIERED: Configs = &[("remote.storage.enable", "true"), ("retention.ms", "-1")];
+const COMPACTED: Configs = &[("cleanup.policy", "compact")];
+const OWN_PREFIX: Configs = &[("rsm.config.key.prefix", "copy/")];
+const SOURCE_PREFIX: &str = "source/";
+const INTERVAL: &str = "thalweg.backup.interval.ms";
+
+/// One of several clusters that share a store and a cluster ID.
+struct TestCluster {
+    nodes: Cluster,
+    admin: Admin,
+    tiering: TieredStorageConfig,
+}
+
+impl TestCluster {
+    async fn start(store: &Path, number: u64, node_count: i32, more: Configs) -> TestCluster {
+        let own =
+            [("rsm.config.key.prefix", SOURCE_PREFIX), (INTERVAL, "0"), ("thalweg.metrics.listen", "127.0.0.1:0")];
+        let configs = [&tiered_storage_configs(store)[..], &SINGLE_NODE_CONFIGS, &own, more].concat();
+        let features = features_at(MetadataVersion::LATEST);
+        let mut nodes = Cluster::format("backups", node_count, QuorumLayout::Static(1), &configs, features);
+        nodes.vary_seeds(number);
+        (1..=node_count).for_each(|id| nodes.start_node(id));
+        nodes.wait_ready().await;
+        let mut properties = Properties::default();
+        configs.iter().for_each(|(name, value)| properties.set(*name, *value));
+        let tiering = TieredStorageConfig::from_properties(&properties)
+            .expect("the configs should be valid")
+            .expect("tiering should be enabled");
+        let admin = Admin::new(connect_client(&nodes).await);
+        let broker_count = async || admin.client().refresh_all().await.expect("Metadata should succeed").brokers.len();
+        wait_until("all brokers are known", async || broker_count().await == node_count as usize).await;
+        TestCluster { nodes, admin, tiering }
+    }
+
+    async fn create(&self, topic: &str, configs: Configs, values: Range<u32>) {
+        create(self.admin.client(), topic, configs).await.expect("the topic should be created");
+        self.write(topic, values).await;
+    }
+
+    async fn write(&self, topic: &str, values: Range<u32>) {
+        send(&self.producer(None).await, topic, values).await;
+    }
+
+    async fn producer(&self, transactional_id: Option<&str>) -> Producer {
+        let transactional = transactional_id.map(|id| TransactionOptions { id: id.to_owned(), timeout: WAIT_TIMEOUT });
+        let options = ProducerOptions { transactional, ..ProducerOptions::default() };
+        Producer::new(self.admin.client().clone(), options).await.expect("the producer should be created")
+    }
+
+    async fn assert_values(&self, topic: &str, expected: impl IntoIterator<Item = u32>) {
+        let expected: Vec<u32> = expected.into_iter().collect();
+        let read = read_partition_values(self.admin.client(), Isolation::ReadCommitted, topic, 0, expected.len());
+        assert_eq!(read.await, expected, "{topic}");
+    }
+
+    async fn back_up(&self) -> BackupSummary<'static> {
+        self.admin
+            .take_cluster_backup()
+            .await
+            .expect("the backup should succeed")
+            .latest
+            .expect("a backup should exist")
+    }
+
+    async fn set_default(&self, name: &str, value: &str) {
+        set_config(self.admin.client(), &ConfigResource::Broker(None), name, Some(value))
+            .await
+            .expect("the config should be set");
+    }
+
+    /// Plans a restore at a time when all heartbeats have expired, unless `time_ms` gives another.
+    async fn plan(&self, from_prefix: Option<&str>, time_ms: Option<i64>) -> Result<RestorePlan, BackupError> {
+        let time_ms = time_ms.unwrap_or(thalweg_server::NodeEnvironment::real().clock.wall_time().0 + 900_000);
+        let from_prefix = from_prefix.map(str::to_owned);
+        let options = RestoreOptions { tiering: self.tiering.clone(), from_prefix, backup_id: None, time_ms };
+        RestorePlan::new(self.admin.clone(), options, &|_| {}).await
+    }
+
+    async fn restore(&self, from_prefix: Option<&str>) -> RestorePlan {
+        let mut plan = self.plan(from_prefix, None).await.expect("the restore should be possible");
+        plan.execute(&|_| {}).await.expect("the restore should succeed");
+        plan
+    }
+
+    async fn metric(&self, name: &str) -> i64 {
+        let text = self.nodes.scrape_all_metrics().await;
+        text.lines().filter_map(|line| line.strip_prefix(name)?.trim().parse::<i64>().ok()).sum()
+    }
+
+    /// Deletes the records of topic `t` before `offset`, and waits until the counter `metric` increases.
+    async fn trim_until_counted(&self, offset: i64, metric: &str) {
+        let before = self.metric(metric).await;
+        self.admin.delete_records("t", 0, offset).await.expect("the records should be deleted");
+        wait_until(metric, async || self.metric(metric).await > before).await;
+    }
+}
+
+/// Sends the values as one batch, each with itself as the key.
+async fn send(producer: &Producer, topic: &str, values: Range<u32>) {
+    for value in values.map(|value| value.to_string()) {
+        let bytes = Some(value.as_bytes());
+        let record = ProducerRecord { partition: Some(0), key: bytes, value: bytes, ..ProducerRecord::default() };
+        producer.send(topic, &record).await.expect("the record should be buffered");
+    }
+    producer.flush().await.expect("the records should be acknowledged");
+}
+
+/// Returns the objects whose paths contain `part`, sorted.
+fn objects(store: &Path, part: &str) -> Vec<PathBuf> {
+    let mut found = list_objects(store);
+    found.retain(|path| {
+        path.strip_prefix(store).expect("the object should be in the store").to_string_lossy().contains(part)
+    });
+    found.sort();
+    found
+}
+
+fn corrupt(object: &Path) {
+    let mut bytes = std::fs::read(object).expect("the object should be read");
+    *bytes.last_mut().expect("the object should not be empty") ^= 1;
+    std::fs::write(object, bytes).expect("the object should be written");
+}
+
+#[track_caller]
+fn assert_fails<T>(result: Result<T, impl ToString>, expected: &str) {
+    let error = result.err().expect("the operation should fail").to_string();
+    assert!(error.contains(expected), "{error}");
+}
+
+#[track_caller]
+fn assert_warns(plan: &RestorePlan, expected: &str) {
+    assert!(plan.warnings.iter().any(|warning| warning.contains(expected)), "{:?}", plan.warnings);
+}
+
+#[tokio::test]
+async fn restore_aborts_open_transactions_on_every_replica_and_forgets_producers() {
+    let store = TempDir::new("backups");
+    let old = TestCluster::start(&store, 0, 3, &[("default.replication.factor", "3")]).await;
+    old.create("t", TIERED, 0..3).await;
+    old.create("c", COMPACTED, 0..3).await;
+    let producer = old.producer(Some("tx")).await;
+    for values in [3..5, 90..92, 95..97] {
+        producer.begin_transaction().unwrap();
+        send(&producer, "t", values.clone()).await;
+        send(&producer, "c", values.clone()).await;
+        match values.start {
+            3 => producer.commit().await.unwrap(),
+            90 => producer.abort().await.unwrap(),
+            _ => {}
+        }
+    }
+    // The segment is rolled inside the transaction, and uploaded once that has ended.
+    let commit = async {
+        let has_rolled = |node| old.nodes.log_dir_contains_file(node, "t-0/00000000000000000011.log");
+        wait_until("the leader has rolled", async || (1..=3).any(has_rolled)).await;
+        producer.commit().await.unwrap();
+    };
+    tokio::join!(old.back_up(), commit);
+
+    let mut new = TestCluster::start(&store, 1, 2, OWN_PREFIX).await;
+    let _caches_low_producer_ids = new.producer(None).await;
+    let plan = new.restore(Some(SOURCE_PREFIX)).await;
+    assert_warns(&plan, "replication factor of 2 of 2 topics is reduced to 2");
+    assert_eq!(plan.logs.values().map(|log| log.end).collect::<Vec<_>>(), [11, 11]);
+    for node in [2, 1] {
+        new.nodes.stop(node).await;
+        new.nodes.start_node(node);
+        new.nodes.wait_ready().await;
+        for topic in ["t", "c"] {
+            new.nodes.wait_in_sync(topic, 2).await;
+            let value = 7 - node.unsigned_abs();
+            new.write(topic, value..value + 1).await;
+            new.assert_values(topic, 0..=value).await;
+            let producers = new.admin.describe_producers(topic, 0).await.unwrap();
+            assert!(producers.iter().all(|producer| producer.producer_id >= ProducerId::RESTORE_GAP), "{producers:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn interrupted_restore_continues_its_backup_and_never_changes_the_source() {
+    let store = TempDir::new("backups");
+    let old = TestCluster::start(&store, 0, 1, &[]).await;
+    old.create("t", TIERED, 0..10).await;
+    old.create("c", &[("cleanup.policy", "compact,delete"), ("retention.ms", "-1")], 0..10).await;
+    old.create("local", &[("retention.ms", "-1")], 0..10).await;
+    old.admin.delete_records("t", 0, 4).await.unwrap();
+    old.admin.delete_records("c", 0, 4).await.unwrap();
+    let offsets = |offsets: [i64; 3]| ["t", "c", "local"].map(|topic| (topic.to_owned(), 0)).into_iter().zip(offsets);
+    let committed = |(tp, offset)| (tp, CommittedOffset { offset, leader_epoch: -1, metadata: "m".to_owned() });
+    old.admin.commit_group_offsets("g", &offsets([7, 99, 2]).map(committed).collect()).await.unwrap();
+    old.admin.alter_share_offsets("s", &offsets([7, 10, 2]).collect()).await.unwrap();
+    let group = ConfigResource::Group("s".to_owned());
+    set_config(old.admin.client(), &group, "share.auto.offset.reset", Some("earliest")).await.unwrap();
+    old.set_default("thalweg.topic.policy.min.replication.factor", "2").await;
+    let first = old.back_up().await;
+    assert_eq!(first.excluded_topics.iter().map(|topic| &*topic.name).collect::<Vec<_>>(), ["local"]);
+
+    let mut new = TestCluster::start(&store, 1, 1, OWN_PREFIX).await;
+    new.create("c", &[], 0..0).await;
+    let (mut plan, interrupt) = (new.plan(Some(SOURCE_PREFIX), None).await.unwrap(), tokio::sync::Notify::new());
+    let progress = |step: &str| {
+        if step.contains("group offsets") {
+            interrupt.notify_one();
+        }
+    };
+    tokio::select! {
+        biased;
+        () = interrupt.notified() => {}
+        result = plan.execute(&progress) => panic!("the restore was not interrupted: {result:?}"),
+    }
+    assert_eq!(latest_offset_error(&new, "t").await, ErrorCode::KafkaStorageError.code());
+    assert_fails(new.admin.take_cluster_backup().await, "is being restored");
+    new.nodes.kill(1).await;
+    new.nodes.start_node(1);
+    old.write("t", 10..15).await;
+    old.write("c", 10..15).await;
+    old.back_up().await;
+
+    let (producer, source_segments) = (new.producer(None).await, objects(&store, "source/t-"));
+    let (plan, ()) = tokio::join!(new.restore(Some(SOURCE_PREFIX)), produce(&producer, "t", 15..16));
+    assert_eq!(plan.name.id, first.backup_id);
+    assert_warns(&plan, "topic local: records are not backed up");
+    new.assert_values("t", 4..16).await;
+    new.assert_values("c", 4..10).await;
+    assert_eq!(new.admin.client().offset_range("local", 0, Isolation::ReadCommitted).await.unwrap(), (10, 10));
+    let restored = new.admin.group_offsets("g", Isolation::ReadCommitted).await.unwrap();
+    assert_eq!(restored, offsets([7, 10, 10]).map(committed).collect());
+    let shared = new.admin.share_offsets("s").await.unwrap().into_iter().map(|(tp, at)| (tp, at.start.unwrap()));
+    assert_eq!(shared.collect::<BTreeMap<_, _>>(), offsets([7, 10, 10]).collect());
+    assert_eq!(new.admin.describe_configs(&group).await.unwrap(), old.admin.describe_configs(&group).await.unwrap());
+    assert_fails(create(new.admin.client(), "other", &[]).await, "violates the topic policy");
+    assert_fails(new.plan(Some(SOURCE_PREFIX), None).await, "the cluster is not empty");
+    new.trim_until_counted(15, "thalweg_remote_delete_segments_total").await;
+    assert_eq!(objects(&store, "source/t-"), source_segments);
+}
+
+async fn latest_offset_error(cluster: &TestCluster, topic: &str) -> i16 {
+    let partitions = vec![ListOffsetsPartition { timestamp: -1, ..ListOffsetsPartition::default() }];
+    let topics = vec![ListOffsetsTopic { name: topic.into(), partitions, ..ListOffsetsTopic::default() }];
+    let (client, request) =
+        (cluster.admin.client(), ListOffsetsRequest { replica_id: -1, topics, ..Default::default() });
+    let frame = client
+        .send(&client.any_channel().await.expect("a broker should be reachable"), &request)
+        .await
+        .expect("the request should be sent");
+    frame.decode().expect("the response should be valid").topics[0].partitions[0].error_code
+}
+
+#[tokio::test]
+async fn takeover_fences_the_old_cluster_and_can_be_repeated() {
+    let store = TempDir::new("backups");
+    let mut first = TestCluster::start(&store, 0, 1, &[]).await;
+    first.create("t", TIERED, 0..10).await;
+    first.create("c", COMPACTED, 0..10).await;
+    first.back_up().await;
+    first.write("t", 10..20).await;
+    let time = first.back_up().await.time;
+    let mut second = TestCluster::start(&store, 1, 1, &[]).await;
+    for _ in 0..5 {
+        second.back_up().await;
+    }
+    assert_eq!(objects(&store, ".backup").len(), 2 + 3, "each cluster should delete only its own backups");
+    tokio::select! {
+        planned = second.plan(None, Some(time)) => assert_fails(planned, "still running"),
+        () = wait_until("the restore fails", async || first.back_up().await.time < time) => unreachable!(),
+    }
+    assert_fails(second.plan(Some(SOURCE_PREFIX), None).await, "own prefix");
+    first.nodes.kill(1).await;
+    second.restore(None).await;
+    second.write("t", 20..30).await;
+    second.write("c", 10..20).await;
+    second.back_up().await;
+
+    second.nodes.kill(1).await;
+    let third = TestCluster::start(&store, 2, 1, &[]).await;
+    third.restore(None).await;
+    third.assert_values("t", 0..30).await;
+    third.assert_values("c", 0..20).await;
+    third.trim_until_counted(10, "thalweg_remote_delete_segments_total").await;
+    assert_eq!(objects(&store, ".log").len(), 2);
+
+    first.nodes.start_node(1);
+    assert_fails(first.admin.take_cluster_backup().await, "has taken over");
+    for cluster in [&first, &third] {
+        cluster.trim_until_counted(20, "thalweg_remote_task_errors_total").await;
+    }
+    assert_eq!(objects(&store, ".log").len(), 2, "no cluster should delete segments while both are running");
+}
+
+#[tokio::test]
+async fn damage_and_gaps_in_backups_are_reported() {
+    let store = TempDir::new("backups");
+    let old = TestCluster::start(&store, 0, 1, &[]).await;
+    old.create("t", TIERED, 0..0).await;
+    old.create("c", COMPACTED, 0..0).await;
+    for round in 0..5 {
+        old.write("t", round..round + 1).await;
+        old.write("c", round..round + 1).await;
+        old.back_up().await;
+    }
+    old.trim_until_counted(1, "thalweg_remote_delete_segments_total").await;
+    corrupt(&objects(&store, ".backup")[2]);
+    corrupt(&objects(&store, "/records/")[3]);
+    let new = TestCluster::start(&store, 1, 1, OWN_PREFIX).await;
+    assert_fails(new.plan(Some("other/"), None).await, "found no intact backup");
+    let plan = new.restore(Some(SOURCE_PREFIX)).await;
+    assert_warns(&plan, "skipped backup");
+    assert_warns(&plan, "c-0 is damaged");
+    new.assert_values("t", 1..5).await;
+    new.assert_values("c", 0..3).await;
+
+    old.set_default("thalweg.backup.compacted.max.bytes", "1").await;
+    old.nodes.advance_minutes(60);
+    let problems = old.back_up().await.problems;
+    assert!(problems[0].starts_with("c-0: the log has"), "{problems:?}");
+    wait_until("the backup is old", async || old.metric("thalweg_backup_age_seconds").await >= 3_600).await;
+    old.set_default("thalweg.backup.compacted.max.bytes", "0").await;
+    old.set_default(INTERVAL, "1").await;
+    wait_until("scheduled backups delete the chunks", async || {
+        objects(&store, "source/thalweg-backups/records").is_empty()
+    })
+    .await;
+    wait_until("the backup is recent", async || old.metric("thalweg_backup_age_seconds").await < 3_600).await;
+    assert_eq!(old.metric("thalweg_backup_excluded_topics").await, 1);
+}
+
+#[tokio::test]
+async fn offline_partitions_and_groups_keep_their_earlier_state() {
+    let store = TempDir::new("backups");
+    let mut old = TestCluster::start(&store, 0, 2, &[]).await;
+    for (name, node) in [("__consumer_offsets", 2), ("offline", 2), ("online", 1)] {
+        let (assignments, configs) = ([(0, vec![node])].into(), [("cleanup.policy".into(), "compact".into())].into());
+        let topic = NewTopic { name: name.to_owned(), assignments, configs, ..Default::default() };
+        old.admin.create_topic(&topic, false).await.unwrap();
+    }
+    old.write("offline", 0..3).await;
+    let committed = CommittedOffset { offset: 2, leader_epoch: -1, metadata: String::new() };
+    let offsets = BTreeMap::from([(("offline".to_owned(), 0), committed)]);
+    old.admin.commit_group_offsets("g", &offsets).await.unwrap();
+    let complete = old.back_up().await;
+    old.nodes.stop(2).await;
+    old.write("online", 0..5).await;
+    let incomplete = old.back_up().await;
+    assert_eq!((incomplete.problems.len(), incomplete.complete_time), (2, complete.time), "{incomplete:?}");
+
+    let new = TestCluster::start(&store, 1, 1, OWN_PREFIX).await;
+    assert_warns(&new.restore(Some(SOURCE_PREFIX)).await, "the backup is incomplete: offline-0");
+    new.assert_values("offline", 0..3).await;
+    new.assert_values("online", 0..5).await;
+    assert_eq!(new.admin.group_offsets("g", Isolation::ReadCommitted).await.unwrap(), offsets);
+}
+
+#[tokio::test]
+async fn backup_and_restore_requests_are_authorized() {
+    const AUTHORIZER: Configs = &[
+        ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+        ("allow.everyone.if.no.acl.found", "true"),
+    ];
+    let store = TempDir::new("backups");
+    let cluster = TestCluster::start(&store, 0, 1, AUTHORIZER).await;
+    let (admin, client) = (&cluster.admin, cluster.admin.client());
+    let allow_describe = |resource_type, name| Acl::from_codes([resource_type, 3, 8, 3], name, "User:*", "*").unwrap();
+    admin.create_acls(&[allow_describe(2, "secret")]).await.unwrap();
+    cluster.create("t", &[], 0..1).await;
+    cluster.back_up().await;
+    let unprotected = TestCluster::start(&store, 1, 1, OWN_PREFIX).await;
+    assert_fails(unprotected.plan(Some(SOURCE_PREFIX), None).await, "has no authorizer");
+
+    let (channel, topic_id) = (client.any_channel().await.unwrap(), admin.describe_topic("t").await.unwrap().id);
+    let request = RestorePartitionRequest { topic_id, log_start_offset: 1, ..RestorePartitionRequest::default() };
+    let restore_partition = async || client.send(&channel, &request).await.unwrap().decode().unwrap().error_code;
+    assert_eq!(restore_partition().await, ErrorCode::InvalidRequest.code(), "the topic is not being restored");
+    admin.create_acls(&[allow_describe(4, "kafka-cluster")]).await.unwrap();
+    let denied = ErrorCode::ClusterAuthorizationFailed;
+    wait_until("the ACL applies", async || restore_partition().await == denied.code()).await;
+    let prepared = client.send(&channel, &PrepareBackupRequest::default()).await.unwrap();
+    assert_eq!(prepared.decode().unwrap().error_code, denied.code());
+    assert!(admin.cluster_backup(false).await.unwrap().latest.is_some());
+    assert_fails(admin.cluster_backup(true).await, denied.name());
+    assert_fails(cluster.plan(None, None).await, denied.name());
+}
