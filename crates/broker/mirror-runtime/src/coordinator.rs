@@ -33,6 +33,8 @@ use tokio::time::{Duration, Instant};
 
 /// How long a failover waits for one last sample of a source that may still be running.
 const LAST_SAMPLE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often the progress is stored while only its times change.
+const IDLE_STORE_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// The number of messages of each kind that are shown, and the number of characters in each.
 const MAX_MESSAGES: usize = 100;
@@ -114,8 +116,8 @@ struct MirrorTask {
     mirror: Mirror,
     config: MirrorConfig,
     core: MirrorCoordinator,
-    /// The progress that is known to be committed to the state topic.
-    last_stored: Option<StoredMirror>,
+    /// The progress that is known to be committed to the state topic, without its times, and when it was written.
+    last_stored: Option<(StoredMirror, Instant)>,
     topics: topics::TopicSync,
     groups: groups::GroupSync,
     acl_problem: Option<String>,
@@ -188,6 +190,7 @@ impl MirrorTask {
             image.mirror(&self.mirror.name).filter(|now| now.id == self.mirror.id).ok_or("the mirror was deleted")?;
         if mirror.version != self.mirror.version {
             tracing::info!(mirror = mirror.name, state = mirror.state.name(), "mirror changed");
+            self.last_stored = None;
             self.source.take_if(|_| mirror.settings != self.mirror.settings);
             (self.config, self.mirror, self.configs_due_at) = (parse_settings(&mirror)?, mirror, Instant::now());
         }
@@ -235,11 +238,6 @@ impl MirrorTask {
         let mut sample = self.sample(&source).await;
         let are_configs_due = self.mirror.state == MirrorState::Promoting
             || self.mirror.state.is_fetching() && Instant::now() >= self.configs_due_at;
-        // ACLs go first, so that a new topic is protected from the start.
-        if are_configs_due {
-            self.acl_problem =
-                self.sync_acls(&source, image).await.err().map(|error| format!("cannot copy ACLs: {error}"));
-        }
         self.sync_topics(&source, image, are_configs_due, &mut sample).await?;
         self.messages.problems.extend(self.acl_problem.clone());
         if are_configs_due {
@@ -284,11 +282,16 @@ impl MirrorTask {
     }
 
     async fn store(&mut self) -> Result<(), MirrorError> {
-        if self.last_stored.as_ref() != Some(&self.core.stored) {
+        let current = self.core.stored.without_times();
+        if self
+            .last_stored
+            .as_ref()
+            .is_none_or(|(stored, at)| *stored != current || at.elapsed() >= IDLE_STORE_INTERVAL)
+        {
             self.last_stored = None;
             let written = self.state_topic.write(self.mirror.id, Some(&self.core.stored)).await;
             written.map_err(|error| format!("cannot store the mirror's progress: {error}"))?;
-            self.last_stored = Some(self.core.stored.clone());
+            self.last_stored = Some((current, Instant::now()));
         }
         Ok(())
     }

@@ -109,7 +109,7 @@ impl LocalMirror {
         for directive in &request.replicas {
             let key = (directive.topic_id, directive.partition_index);
             if let Some(partition) = manager.replicas.partitions.get(key.0, key.1) {
-                partition.set_rollback_offset(Offset(directive.rollback_offset));
+                partition.set_rollback_offset(Offset(directive.rollback_offset), directive.has_transactions);
             }
             led.extend(self.leaders.borrow().get(&key).map(|leader| (Rc::clone(leader), directive)));
         }

@@ -32,6 +32,8 @@ use types::{ApiError, ErrorCode, NodeId, Uuid};
 const TICK: Duration = Duration::from_millis(50);
 /// The timeout of requests to the nodes of this cluster.
 const LOCAL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The largest key store or trust store.
+const MAX_STORE_BYTES: u64 = 16 << 20;
 const MAX_QUEUED_SYNC_REQUESTS: usize = 256;
 
 /// The mirroring state of one node.
@@ -135,6 +137,15 @@ impl MirrorManager {
         let mut properties = self.replicas.context.config.config_providers.clone();
         config.security.iter().for_each(|(name, value)| properties.set(name, value));
         let on_broker = |reason: String| format!("broker {}: {reason}", self.replicas.context.node_id);
+        // Reading a pipe or a device would block the thread.
+        let is_store = |path: &str| {
+            std::fs::metadata(path.trim()).is_ok_and(|file| file.is_file() && file.len() <= MAX_STORE_BYTES)
+        };
+        if let Some((name, path)) =
+            config.security.iter().find(|(name, path)| name.ends_with(".location") && !is_store(path))
+        {
+            return Err(on_broker(format!("{name} is {path}, which is not an existing file of at most 16 MiB")).into());
+        }
         let resolved = network::resolve_placeholders(&properties).map_err(|error| on_broker(error.to_string()))?;
         let security = ClientSecurity::read(&|name| resolved.get(name).map(str::to_owned));
         Ok(self.channel_options(security.map_err(|error| on_broker(error.to_string()))?, config.request_timeout))

@@ -193,8 +193,8 @@ struct RareState {
     flush_progress: Option<flush_policy::FlushProgress>,
     /// The coordinator that stores its state in this partition and must be notified of high watermark changes, if any.
     listener: Option<Weak<dyn HighWatermarkListener>>,
-    /// The offset from which the failover of a mirror may truncate the log, as the mirror coordinator last reported it.
-    rollback_offset: Option<Offset>,
+    /// The last arguments of [`Partition::set_rollback_offset`].
+    rollback_offset: Option<(Offset, bool)>,
 }
 
 impl RareState {

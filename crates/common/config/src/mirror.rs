@@ -8,17 +8,18 @@ use std::time::Duration;
 use types::ConfigError;
 
 /// The settings of a mirror other than the client security settings, with their defaults.
-pub const MIRROR_SETTINGS: [(&str, &str); 14] = [
+pub const MIRROR_SETTINGS: [(&str, &str); 15] = [
     ("bootstrap.servers", ""),
     ("topics.include", ".*"),
     ("topics.exclude", "__.*,_confluent.*,_redpanda.*"),
     ("groups.include", ".*"),
     ("groups.exclude", ""),
     ("acls.include", ".*"),
-    ("acls.exclude", "cluster:.*"),
+    ("acls.exclude", "cluster:.*,user:.*,delegation-token:.*"),
     ("topic.properties.exclude", ""),
     ("replication.factor", "-1"),
     ("failback", "false"),
+    ("truncation.max.records", "10000"),
     ("mirror.replication.throttled.rate", "-1"),
     ("mirror.num.replica.fetchers", "1"),
     ("sync.interval.ms", "1000"),
@@ -105,6 +106,10 @@ pub struct MirrorConfig {
     pub replication_factor: Option<i16>,
     /// Whether the mirror takes over existing topics that share their history with the source.
     pub is_failback: bool,
+    /// Whether a failback may also take over topics that this cluster made writable after the source did.
+    pub discards_cutover: bool,
+    /// The most offsets that a partition removes by itself because the source has lost them.
+    pub max_truncated_records: i64,
     /// The most bytes per second that each broker fetches for this mirror.
     pub throttled_rate: Option<u64>,
     /// The number of connections from each broker to each source broker.
@@ -127,6 +132,15 @@ impl MirrorConfig {
         if values.text("bootstrap.servers").is_empty() {
             return Err("a mirror needs the source's address in bootstrap.servers".into());
         }
+        let protocol = values.get("security.protocol").unwrap_or("PLAINTEXT").to_ascii_uppercase();
+        // The token endpoint of OAUTHBEARER uses the TLS settings too.
+        let uses_tls = protocol.ends_with("SSL") || settings.contains_key(TOKEN_ENDPOINT);
+        let is_unused = |name: &&String| {
+            (name.starts_with("ssl.") && !uses_tls) || (name.starts_with("sasl.") && !protocol.starts_with("SASL"))
+        };
+        if let Some(name) = settings.keys().find(is_unused) {
+            return Err(format!("{name} has no effect with security.protocol={protocol}").into());
+        }
         let millis = |name, range| values.number(name, range).map(|ms| Duration::from_millis(ms.unsigned_abs()));
         let positive = |name, max| (values.text(name) != "-1").then(|| values.number(name, 1..=max)).transpose();
         let security = settings.iter().filter(|(name, _)| is_security_setting(name));
@@ -139,7 +153,13 @@ impl MirrorConfig {
             topic_configs: values.filter("topic.properties", LOCAL_TOPIC_CONFIGS)?,
             initial_topic_configs: values.filter("topic.properties", "")?,
             replication_factor: positive("replication.factor", i16::MAX.into())?.map(|factor| factor as i16),
-            is_failback: values.text("failback").parse().map_err(|_| "failback must be true or false")?,
+            is_failback: match values.text("failback") {
+                "false" => false,
+                "true" | "discard-cutover" => true,
+                _ => return Err("failback must be true, false or discard-cutover".into()),
+            },
+            discards_cutover: values.text("failback") == "discard-cutover",
+            max_truncated_records: values.number("truncation.max.records", 0..=i64::MAX)?,
             throttled_rate: positive("mirror.replication.throttled.rate", i64::MAX)?.map(i64::unsigned_abs),
             fetchers: values.number("mirror.num.replica.fetchers", 1..=32)? as usize,
             sync_interval: millis("sync.interval.ms", 10..=300_000)?,
@@ -225,7 +245,12 @@ mod tests {
     use super::MirrorConfig;
 
     fn parse(name: &str, value: &str) -> Result<MirrorConfig, String> {
-        let settings = [("bootstrap.servers", "source:9092"), (name, value)];
+        let settings = [
+            ("bootstrap.servers", "source:9092"),
+            ("security.protocol", "SASL_SSL"),
+            ("sasl.mechanism", "PLAIN"),
+            (name, value),
+        ];
         MirrorConfig::parse(&settings.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
             .map_err(|error| error.to_string())
     }
@@ -260,6 +285,7 @@ mod tests {
             ("topics.include", "("),
             ("mirror.replication.throttled.rate", "0"),
             ("failback", "yes"),
+            ("security.protocol", "SSL"),
             ("sasl.oauthbearer.token.endpoint.url", "file:///token"),
         ] {
             assert!(parse(name, value).unwrap_err().contains(name), "{name}");

@@ -34,6 +34,12 @@ pub struct MirrorCoordinator {
     lag_targets: BTreeMap<PartitionName, (i64, i64)>,
     /// The samples that may become the recovery point once all partitions have reached them, oldest first.
     pending: Vec<PendingSample>,
+    /// The time of the sample after which each of the source's topics was first listed. A topic that was in the first
+    /// listing may have any age.
+    first_seen_times: BTreeMap<String, i64>,
+    has_listed_topics: bool,
+    /// Whether a partition with transactions grew in the last cycle.
+    has_new_transactional_records: bool,
     /// The reason why the last sample that was evaluated did not become the recovery point.
     undecided: Option<String>,
 }
@@ -54,6 +60,10 @@ impl MirrorCoordinator {
             if known.is_none() {
                 self.lag_targets.remove(&name);
                 self.leaders.remove(&name);
+                if index == 0 && state != MirrorState::Stopping {
+                    // Transactions that the recovery point includes may have records in a topic that existed then.
+                    self.discard_recovery_points_from(self.first_seen_times.get(&name.0).copied().unwrap_or(i64::MIN));
+                }
             }
             let new = || StoredPartition { topic_id, attach_time: now, ..StoredPartition::default() };
             self.stored.partitions.insert(name, known.unwrap_or_else(new));
@@ -61,8 +71,17 @@ impl MirrorCoordinator {
         if state == MirrorState::Stopping {
             self.stored.partitions.append(&mut before);
         }
+        self.clear_discarded_offsets();
         let partitions = &self.stored.partitions;
         self.lag_targets.retain(|name, _| partitions.contains_key(name));
+    }
+
+    /// Records all topics that the source has after the sample of this `time`, whether they are mirrored or not.
+    pub fn set_source_topics<'a>(&mut self, time: i64, topics: impl Iterator<Item = &'a String>) {
+        let time = if std::mem::replace(&mut self.has_listed_topics, true) { time } else { i64::MIN };
+        let mut before = std::mem::take(&mut self.first_seen_times);
+        self.first_seen_times =
+            topics.map(|name| before.remove_entry(name).unwrap_or_else(|| (name.clone(), time))).collect();
     }
 
     /// Returns the mirrored partitions, each with whether it is known to have transactions.
@@ -108,7 +127,11 @@ impl MirrorCoordinator {
         self.stored.groups.clone_from(&sample.groups);
         self.forget_deleted_groups();
         if state != MirrorState::Paused {
-            self.age_recovery_point(previous.map_or(0, |previous| sample.time - previous.time));
+            self.age_recovery_point(
+                previous
+                    .filter(|_| self.has_new_transactional_records || !self.has_transactions())
+                    .map_or(0, |previous| sample.time - previous.time),
+            );
             self.add_pending_sample(&sample);
         }
         self.latest = Some(sample);
@@ -117,13 +140,16 @@ impl MirrorCoordinator {
     /// Returns the directive for the replicas of each partition.
     pub fn directives(&self, mirror: &Mirror) -> impl Iterator<Item = MirrorReplicaDirective> {
         // After a rollback, consumers need the records that the source had at the recovery point.
-        let may_roll_back = self.has_transactions() && self.stored.recovery_point.is_some();
+        let has_transactions = self.has_transactions();
         self.stored.partitions.iter().map(move |(name, partition)| {
             let is_stopping = mirror.state == MirrorState::Stopping;
             let recovery =
                 partition.recovery.as_ref().filter(|_| !is_stopping || mirror.cutover != CutoverKind::DiscardAll);
-            let log_start =
-                if may_roll_back { recovery.and_then(|point| point.source_start) } else { partition.source_start };
+            let log_start = match (has_transactions, &self.stored.recovery_point) {
+                (true, Some(_)) => recovery.and_then(|point| point.source_start),
+                (true, None) => self.oldest_pending_start(name).or(partition.source_start),
+                (false, _) => partition.source_start,
+            };
             let next_rollback = self.oldest_pending_offset(name, false).unwrap_or(partition.mirrored_end);
             let rollback_offset = match recovery {
                 Some(point) => point.offset,
@@ -134,12 +160,12 @@ impl MirrorCoordinator {
                 topic_id: Uuid(partition.topic_id),
                 partition_index: name.1,
                 rollback_offset,
+                has_transactions: partition.has_transactions,
                 log_start_offset: log_start.filter(|_| mirror.state.is_fetching()).unwrap_or(-1),
                 caught_up_time: partition.caught_up_time.unwrap_or(-1),
                 transactions_from: self.oldest_pending_offset(name, true).unwrap_or(partition.mirrored_end),
                 cutover: is_stopping.then(|| MirrorCutover {
                     roll_back: mirror.cutover != CutoverKind::KeepAll,
-                    has_transactions: partition.has_transactions,
                     commits: recovery.map(|point| point.commits.clone()).unwrap_or_default(),
                     ..MirrorCutover::default()
                 }),
@@ -153,6 +179,8 @@ impl MirrorCoordinator {
         let mut by_id: BTreeMap<_, _> =
             leaders.into_iter().map(|one| ((one.topic_id.0, one.partition_index), one)).collect();
         self.leaders.clear();
+        self.has_new_transactional_records = false;
+        let mut has_lost_recovery_point = false;
         for (name, partition) in &mut self.stored.partitions {
             let Some(leader) = by_id.remove(&(partition.topic_id, name.1)) else { continue };
             let sampled =
@@ -163,16 +191,30 @@ impl MirrorCoordinator {
                 partition.caught_up_time = Some(time);
                 self.lag_targets.remove(name);
             }
+            self.has_new_transactional_records |=
+                partition.has_transactions && leader.mirrored_end_offset > partition.mirrored_end;
             partition.mirrored_end = leader.mirrored_end_offset;
             partition.has_transactions |= leader.has_transactions;
             partition.source_end = partition.source_end.max(Some(leader.source_end_offset).filter(|end| *end >= 0));
-            if !leader.last_incident.is_empty() {
+            let mut lowest_end = leader.log_end_offset.max(leader.mirrored_end_offset);
+            if !leader.last_incident.is_empty() && leader.last_incident != partition.last_incident {
                 partition.last_incident = leader.last_incident.to_string();
+                if leader.truncation_offset >= 0 {
+                    lowest_end = lowest_end.min(leader.truncation_offset);
+                    self.stored.truncations.insert(name.clone(), leader.truncation_offset);
+                    self.pending.clear();
+                }
             }
+            has_lost_recovery_point |= partition.has_transactions
+                && partition.recovery.as_ref().is_some_and(|point| lowest_end < point.offset);
             self.leaders.insert(name.clone(), leader);
         }
         // Partitions that have already rolled back depend on the recovery point.
         if state != MirrorState::Stopping {
+            if has_lost_recovery_point {
+                self.discard_recovery_points_from(i64::MIN);
+                self.clear_discarded_offsets();
+            }
             self.advance_recovery_point();
         }
     }

@@ -20,6 +20,9 @@ pub struct StoredMirror {
     pub acls: BTreeSet<StoredAcl>,
     /// The problems at the last contact with the source. The report of a failover includes them.
     pub last_problems: Vec<String>,
+    /// The offsets to which partitions were truncated, until no local group is past them.
+    #[serde(with = "as_pairs")]
+    pub truncations: BTreeMap<PartitionName, i64>,
     /// Warnings from the cutover.
     pub cutover_notes: BTreeSet<String>,
     #[serde(with = "as_pairs")]
@@ -32,6 +35,17 @@ pub struct StoredMirror {
     /// committed by a consumer that has moved to this cluster.
     #[serde(with = "as_pairs")]
     pub(crate) highest_copied_offsets: BTreeMap<(String, PartitionName), i64>,
+}
+
+impl StoredMirror {
+    /// Returns a copy without the times that advance even while the source is idle.
+    #[must_use]
+    pub fn without_times(&self) -> StoredMirror {
+        let mut copy = StoredMirror { source_contact_time: None, ..self.clone() };
+        copy.partitions.values_mut().for_each(|one| one.caught_up_time = one.caught_up_time.map(|_| 0));
+        copy.recovery_point.iter_mut().for_each(|point| (point.time, point.outdated_ms) = (0, 0));
+        copy
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,7 +67,7 @@ pub(crate) struct StoredPartition {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RecoveryPoint {
     pub(crate) time: i64,
-    /// How long the mirror has run, in contact with the source, without finding a later recovery point.
+    /// How long the mirror has copied records that the recovery point holds back, without finding a later one.
     pub(crate) outdated_ms: i64,
     /// These offsets never include a transaction that the recovery point excludes.
     pub(crate) groups: Groups,

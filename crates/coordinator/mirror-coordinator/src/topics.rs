@@ -84,9 +84,16 @@ impl TopicPlanner<'_> {
     #[must_use]
     pub fn plan(&self, sources: &BTreeMap<String, SourceTopic>) -> TopicPlan {
         let mut plan = TopicPlan::default();
+        plan.notes.extend(
+            sources.is_empty().then(|| "no topic of the source matches the patterns and may be described".to_owned()),
+        );
         for (local, link) in self.image.mirrored_topics(self.mirror) {
             let name = &**local.name();
             let source = sources.get(name);
+            if !self.config.topics.matches(name) {
+                plan.notes
+                    .push(format!("topic {name} is excluded, but is mirrored until you delete it on this cluster"));
+            }
             if link.is_reserved && (source.is_none() || (self.is_empty)(local) == Some(false)) {
                 let action = MirrorTopicAction::Release.name().into();
                 plan.changes.push(MirrorTopicChange {
@@ -124,9 +131,7 @@ impl TopicPlanner<'_> {
         let configs = self.copied_configs(name, all_configs, local.is_none(), notes);
         let action = match (local, link.as_ref().and_then(|link| link.mirror.as_deref())) {
             (None, _) => Some(MirrorTopicAction::Create),
-            (Some(local), None) => {
-                self.plan_existing_topic(local, link, source.id, source.partition_count, all_configs, notes)?
-            }
+            (Some(local), None) => self.plan_existing_topic(local, link, source, all_configs, notes)?,
             (Some(_), Some(other)) if other != self.mirror => {
                 return Err(format!("it belongs to mirror {other}; exclude it from this one"));
             }
@@ -160,23 +165,27 @@ impl TopicPlanner<'_> {
         &self,
         local: &TopicImage,
         link: Option<MirrorLink>,
-        source_id: Uuid,
-        source_partitions: usize,
+        source: &SourceTopic,
         source_configs: &BTreeMap<String, SourceConfig>,
         notes: &mut Vec<String>,
     ) -> Result<Option<MirrorTopicAction>, String> {
         let source_origin = source_configs.get(MirrorLink::SOURCE_CONFIG).and_then(|id| id.value.parse::<Uuid>().ok());
-        let shares_history = source_id == local.id()
+        let shares_history = source.id == local.id()
             || source_origin == Some(local.id())
-            || link.is_some_and(|link| link.source_topic_id == source_id && source_id != Uuid::ZERO);
+            || link.is_some_and(|link| link.source_topic_id == source.id && source.id != Uuid::ZERO);
         if shares_history && source_configs.contains_key(MirrorLink::MIRROR_CONFIG) {
             notes
                 .push(format!("topic {} is skipped, because the source has only a read-only copy of it", local.name()));
             return Ok(None);
         }
+        let is_newer = local.partitions_from(0).any(|(_, one)| one.leader_epoch.0 > source.leader_epoch);
         let reason = match (shares_history, (self.is_empty)(local)) {
-            _ if local.partition_count() > source_partitions => {
+            _ if local.partition_count() > source.partition_count => {
                 "it exists here with more partitions; delete or exclude it"
+            }
+            (true, _) if is_newer && !self.config.discards_cutover => {
+                "this cluster has taken it over from the source. Exclude it, or create the mirror with --failback \
+                 --discard-cutover to remove everything that was written here since"
             }
             (true, _) if self.may_fail_back => return Ok(Some(MirrorTopicAction::Attach)),
             (true, _) => {

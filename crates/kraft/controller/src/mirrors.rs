@@ -272,6 +272,7 @@ impl Controller {
             mirror: Some(context.mirror.name.clone()),
             source_topic_id: change.source_topic_id,
             is_reserved: action == MirrorTopicAction::Reserve,
+            is_failback: action == MirrorTopicAction::Attach && self.image.mirror_of_topic(&change.name).is_none(),
         };
         if action == MirrorTopicAction::Create {
             return self.create_mirror_topic(context, change, &new_link);

@@ -57,6 +57,8 @@ pub struct MirrorLink {
     pub source_topic_id: Uuid,
     /// Whether the topic existed before, and is read-only only so that the mirror can check that it is empty.
     pub is_reserved: bool,
+    /// Whether a failback took the topic over with its records.
+    pub is_failback: bool,
 }
 
 impl MirrorLink {
@@ -65,6 +67,7 @@ impl MirrorLink {
     /// The read-only topic config under which DescribeConfigs reports [`MirrorLink::source_topic_id`].
     pub const SOURCE_CONFIG: &str = "thalweg.mirror.source.topic.id";
     const RESERVED_CONFIG: &str = "thalweg.mirror.reserved";
+    const FAILBACK_CONFIG: &str = "thalweg.mirror.failback";
 
     /// Returns whether a source topic with this ID is certainly not the one that the link refers to.
     #[must_use]
@@ -75,7 +78,7 @@ impl MirrorLink {
     /// Returns the link of the topic after it has become writable.
     #[must_use]
     pub fn released(&self) -> MirrorLink {
-        MirrorLink { mirror: None, source_topic_id: self.source_topic_id, is_reserved: false }
+        MirrorLink { mirror: None, source_topic_id: self.source_topic_id, is_reserved: false, is_failback: false }
     }
 
     /// Returns the configs that store the link.
@@ -84,6 +87,7 @@ impl MirrorLink {
         let fields = [
             (Self::MIRROR_CONFIG, self.mirror.clone()),
             (Self::SOURCE_CONFIG, Some(self.source_topic_id.to_string())),
+            (Self::FAILBACK_CONFIG, self.is_failback.then(|| "true".to_owned())),
             (Self::RESERVED_CONFIG, self.is_reserved.then(|| "true".to_owned())),
         ];
         fields.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
@@ -121,6 +125,7 @@ impl MetadataImage {
             mirror: configs.get(MirrorLink::MIRROR_CONFIG).cloned(),
             source_topic_id: configs.get(MirrorLink::SOURCE_CONFIG)?.parse().ok()?,
             is_reserved: configs.contains_key(MirrorLink::RESERVED_CONFIG),
+            is_failback: configs.contains_key(MirrorLink::FAILBACK_CONFIG),
         })
     }
 

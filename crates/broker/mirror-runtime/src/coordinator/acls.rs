@@ -1,4 +1,5 @@
-//! Copies the source's ACLs. A mirror deletes only the ACLs that it has created.
+//! Copies the source's ACLs. A mirror deletes only the ACLs that it has created, or found on both clusters in a
+//! failback, and only once the source has deleted them.
 
 use super::MirrorTask;
 use crate::cluster::{Cluster, MirrorError};
@@ -26,8 +27,9 @@ impl MirrorTask {
             }
             all => all?,
         };
+        let at_source: BTreeSet<StoredAcl> = all.iter().map(to_stored).collect();
         let selected: BTreeMap<StoredAcl, Acl> =
-            all.into_iter().filter(|acl| self.is_selected(acl)).map(|acl| (to_stored(&acl), acl)).collect();
+            all.into_iter().filter(|acl| self.is_selected(acl, image)).map(|acl| (to_stored(&acl), acl)).collect();
         if !selected.is_empty() && !self.manager.replicas.context.config.has_authorizer {
             return Err(format!("the source has ACLs, but this cluster has no authorizer. {OPT_OUT_HINT}").into());
         }
@@ -39,6 +41,7 @@ impl MirrorTask {
         let missing: Vec<Acl> =
             selected.iter().filter(|(stored, _)| !local.contains(*stored)).map(|(_, acl)| acl.clone()).collect();
         self.core.stored.acls.extend(missing.iter().map(to_stored));
+        self.core.stored.acls.extend(selected.into_keys().filter(|_| self.config.is_failback));
         self.store().await?;
         // An ACL that this cluster rejects must not delay the others, or the revocations.
         let (admin, mut created) = (Admin::new(self.local.client.clone()), Ok(()));
@@ -46,7 +49,7 @@ impl MirrorTask {
             created = created.and(admin.create_acls(acls).await);
         }
         let removed: Vec<StoredAcl> =
-            self.core.stored.acls.iter().filter(|acl| !selected.contains_key(*acl)).cloned().collect();
+            self.core.stored.acls.iter().filter(|acl| !at_source.contains(*acl)).cloned().collect();
         for acl @ (codes, name, principal, host) in &removed {
             let filter = AclFilter::from_codes(*codes, [name, principal, host].map(|text| Some(text.as_str().into())));
             admin.delete_acls(&filter.ok_or("a stored ACL is invalid")?).await?;
@@ -56,10 +59,13 @@ impl MirrorTask {
     }
 
     /// Returns whether an ACL matches the ACL patterns, and does not name a topic or group that is not mirrored.
-    fn is_selected(&self, acl: &Acl) -> bool {
+    fn is_selected(&self, acl: &Acl, image: &MetadataImage) -> bool {
         let is_for_one_resource = acl.pattern == PatternType::Literal && &*acl.name != "*";
         let is_mirrored = match acl.resource_type {
-            ResourceType::Topic if is_for_one_resource => self.config.topics.matches(&acl.name),
+            ResourceType::Topic if is_for_one_resource => {
+                self.config.topics.matches(&acl.name)
+                    || image.mirror_of_topic(&acl.name).as_ref() == Some(&self.mirror.name)
+            }
             ResourceType::Group if is_for_one_resource => self.config.groups.matches(&acl.name),
             _ => true,
         };

@@ -123,16 +123,19 @@ impl MirrorTask {
         if !is_stopping && !self.mirror.state.is_fetching() {
             return Ok(true);
         }
+        let rewound = self.rewind_truncated_groups().await;
+        self.messages.problems.extend(
+            rewound.as_ref().err().map(|error| format!("cannot rewind the groups of truncated partitions: {error}")),
+        );
         let mut targets = self.core.group_targets(&self.mirror);
         let rechecks = is_stopping || self.cycles.is_multiple_of(RECHECK_CYCLES);
         self.groups.applied.retain(|id, applied| !rechecks && targets.get(id) == Some(applied));
         targets.retain(|id, _| !self.groups.applied.contains_key(id));
         let fetches = stream::iter(&targets).map(|(id, group)| fetch_offsets(&self.local, id, group.is_share_group));
         let current: Vec<_> = fetches.buffered(MAX_CONCURRENT_GROUPS).collect().await;
-        let plans = targets
-            .iter()
-            .zip(current)
-            .map(|((id, group), current)| Ok((id, self.core.plan_group_commit(id, group, &current?))));
+        let plans = targets.iter().zip(current).map(|((id, group), current)| {
+            Ok((id, self.core.plan_group_commit(id, group, &current?, self.config.is_failback)))
+        });
         let plans: Vec<Result<_, client::Error>> = plans.collect();
         self.store().await?;
         let commits = stream::iter(plans).map(async |plan| {
@@ -140,7 +143,7 @@ impl MirrorTask {
             commit_offsets(&self.local, id, group).await
         });
         let results: Vec<_> = commits.buffered(MAX_CONCURRENT_GROUPS).collect().await;
-        let mut is_complete = true;
+        let mut is_complete = rewound.is_ok();
         for ((id, group), result) in targets.into_iter().zip(results) {
             match result {
                 Ok(()) => drop(self.groups.applied.insert(id, group)),
@@ -150,12 +153,37 @@ impl MirrorTask {
         Ok(is_complete)
     }
 
+    /// Lowers the offsets of all local groups that are past a truncation, so that they do not skip the new records.
+    /// Running consumers detect the truncation themselves (KIP-320).
+    async fn rewind_truncated_groups(&mut self) -> Result<(), client::Error> {
+        if self.core.stored.truncations.is_empty() {
+            return Ok(());
+        }
+        self.groups.applied.clear();
+        for group in Admin::new(self.local.client.clone()).list_groups(&[], &[]).await? {
+            let is_share_group = group.group_type.eq_ignore_ascii_case("share");
+            let lower = |(name, current): (PartitionName, GroupOffset)| {
+                let offset = *self.core.stored.truncations.get(&name).filter(|end| **end < current.offset)?;
+                Some((name, GroupOffset { offset, leader_epoch: -1, ..current }))
+            };
+            let offsets =
+                fetch_offsets(&self.local, &group.id, is_share_group).await?.into_iter().filter_map(lower).collect();
+            if let Err(error) = commit_offsets(&self.local, &group.id, GroupOffsets { is_share_group, offsets }).await
+                && self.report_commit_error(&group.id, &error)
+            {
+                return Err(error);
+            }
+        }
+        self.core.stored.truncations.clear();
+        Ok(())
+    }
+
     /// Reports a failed commit, and returns whether the error is temporary.
     fn report_commit_error(&mut self, group: &str, error: &client::Error) -> bool {
         let is_active = error.code().is_some_and(|code| ACTIVE_GROUP_ERRORS.contains(&code));
         let is_temporary = !is_active && (error.is_retriable() || matches!(error, client::Error::Deadline { .. }));
         let message = match is_active {
-            true => format!("group {group} has members on this cluster, so its offsets are not copied"),
+            true => format!("group {group} has members on this cluster, so the mirror cannot set its offsets"),
             false => format!("cannot copy the offsets of group {group}: {error}"),
         };
         if self.mirror.state == MirrorState::Stopping

@@ -36,6 +36,7 @@ impl MirrorTask {
         sample: &mut SourceSample,
     ) -> Result<(), MirrorError> {
         let unavailable = self.read_source_topics(source, image).await?;
+        self.core.set_source_topics(sample.time, source.client.metadata().topics.keys());
         self.read_source_configs(source, rereads_configs).await?;
         let TopicPlan { changes, orphans, problems, notes } = self.plan_topics(image).await;
         let lacks_partitions = |(local, _): (&TopicImage, _)| {
@@ -58,6 +59,11 @@ impl MirrorTask {
             (changes.len(), changes.iter().any(|one| one.action == MirrorTopicAction::Attach.name()));
         self.core.stored.has_attached_topics |=
             !attaches && self.topics.sources.values().all(|one| one.configs.is_ok());
+        // ACLs go first, so that a new topic is protected from the start.
+        if rereads_configs || changes.iter().any(|one| !self.topics.failures.contains_key(&*one.name)) {
+            self.acl_problem =
+                self.sync_acls(source, image).await.err().map(|error| format!("cannot copy ACLs: {error}"));
+        }
         let failures = match self.change_topics(changes).await {
             Ok(failures) => failures,
             Err(error) => {

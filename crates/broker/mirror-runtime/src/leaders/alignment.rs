@@ -5,7 +5,7 @@
 //! also detects a recreated topic at a source that has no topic IDs.
 
 use super::fetcher::{fetch_partition, fetch_topic, fetch_version, records_of};
-use super::leader::{Assignment, MAX_OFFSET, Problem, is_in_range};
+use super::leader::{Assignment, Incident, MAX_OFFSET, Problem, is_in_range};
 use crate::MirrorManager;
 use crate::cluster::{OffsetKind, check_code, list_offsets_request, send};
 use client::Channel;
@@ -22,7 +22,7 @@ use types::{ErrorCode, LeaderEpoch, Offset, Uuid};
 const MAX_CONCURRENT_ALIGNMENTS: usize = 32;
 
 /// The change that a log needs, and the incident to report if that loses or skips records.
-type Repair = (TruncationTarget, Option<String>);
+type Repair = (TruncationTarget, Option<Incident>);
 
 /// The result of comparing a local batch with the source's at the same offset.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -40,9 +40,11 @@ pub(super) async fn align_all(
     manager: &MirrorManager,
     channel: &Channel,
     assignments: Vec<Assignment>,
+    max_truncated_records: i64,
 ) -> Vec<Assignment> {
-    let align =
-        async |assignment: Assignment| (Alignment { channel, assignment: &assignment }.find_repair().await, assignment);
+    let align = async |assignment: Assignment| {
+        (Alignment { channel, assignment: &assignment, max_truncated_records }.find_repair().await, assignment)
+    };
     let results: Vec<_> = stream::iter(assignments).map(align).buffered(MAX_CONCURRENT_ALIGNMENTS).collect().await;
     let (mut aligned, mut truncations, mut truncated) = (Vec::new(), Vec::new(), Vec::new());
     for (result, assignment) in results.into_iter().filter(|(_, assignment)| assignment.is_current()) {
@@ -75,6 +77,7 @@ pub(super) async fn align_all(
 struct Alignment<'a> {
     channel: &'a Channel,
     assignment: &'a Assignment,
+    max_truncated_records: i64,
 }
 
 impl Alignment<'_> {
@@ -87,19 +90,26 @@ impl Alignment<'_> {
         if end < source_start {
             let incident =
                 format!("skipped offsets {end} to {}, which the source had already deleted", source_start.plus(-1));
-            return Ok(Some((restart, (end > Offset::ZERO).then_some(incident))));
+            return Ok(Some((restart, (end > Offset::ZERO).then_some((incident, Offset::NONE)))));
         }
         if log.epochs.latest().is_none() || end == Offset::ZERO {
             return Ok((end != source_start).then_some((restart, None)));
         }
         let Some(common_end) = self.find_divergence(&log, source_start).await? else { return Ok(None) };
-        let incident =
-            Some(format!("removed offsets {common_end} to {}, which the source does not have", end.plus(-1)));
-        if common_end <= source_start.max(log.log_start) {
-            // A source that has lost a whole log is the disaster that the mirror is for.
-            if source_start <= log.log_start && log.log_start < end && leader.state.borrow().caught_up_time()? >= 0 {
+        let range = format!("offsets {common_end} to {}", end.plus(-1));
+        let incident = Some((format!("removed {range}, which the source does not have"), common_end));
+        // A source that has lost much of its log is the disaster that the mirror is for.
+        if !(leader.link.is_failback && leader.state.borrow().caught_up_time()? < 0) {
+            if common_end.max(source_start) <= log.log_start && log.log_start < end {
                 return Err(mismatch("at every offset"));
             }
+            if end.0 - common_end.0 > self.max_truncated_records {
+                return Err(Problem::Failure(format!(
+                    "the source has lost {range}. To remove them here too, raise the mirror's truncation.max.records"
+                )));
+            }
+        }
+        if common_end <= source_start.max(log.log_start) {
             return Ok(Some((restart, incident)));
         }
         if common_end <= log.local_start {

@@ -20,7 +20,7 @@ pub(super) async fn advance(manager: &MirrorManager, partitions: &[(Rc<MirrorLea
         leader.state.borrow_mut().is_cut_over |= leader.link.is_reserved;
         let is_due = !leader.state.borrow().is_cut_over && !leader.was_truncated();
         let Some(cutover) = directive.cutover.as_ref().filter(|_| is_due) else { continue };
-        let ended = match find_truncation(leader, Offset(directive.rollback_offset), cutover).await {
+        let ended = match find_truncation(leader, directive, cutover).await {
             Ok(Some(offset)) => {
                 let target = TruncationTarget::Divergence(LeaderEpoch::NONE, offset);
                 truncations.push(Truncation {
@@ -43,21 +43,21 @@ pub(super) async fn advance(manager: &MirrorManager, partitions: &[(Rc<MirrorLea
     }
     for (result, (leader, incident)) in truncate_all(&manager.replicas, &truncations).into_iter().zip(truncated) {
         match result {
-            Ok(()) => leader.on_truncated(Some(incident)),
+            Ok(()) => leader.on_truncated(Some((incident, leader.partition.log_end()))),
             Err(error) => leader.state.borrow_mut().problem = Some(error.into()),
         }
     }
 }
 
-/// Returns the offset of the source's first commit marker at or after `from`. Earlier records can stay, because they
-/// are not transactional or their transaction is about to be ended.
+/// Returns the offset of the source's first commit marker from the rollback offset on. Earlier records can stay,
+/// because they are not transactional or their transaction is about to be ended.
 async fn find_truncation(
     leader: &MirrorLeader,
-    from: Offset,
+    directive: &MirrorReplicaDirective,
     cutover: &MirrorCutover,
 ) -> Result<Option<Offset>, Problem> {
-    let log = leader.partition.mirrored_log(leader.epoch)?;
-    if !cutover.roll_back || !(cutover.has_transactions || log.has_transactions) {
+    let (log, from) = (leader.partition.mirrored_log(leader.epoch)?, Offset(directive.rollback_offset));
+    if !cutover.roll_back || !(directive.has_transactions || log.has_transactions) {
         return Ok(None);
     }
     let mut next = from.max(log.local_start);

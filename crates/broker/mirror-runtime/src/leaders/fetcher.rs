@@ -21,6 +21,7 @@ use tokio::time::{Duration, Instant};
 use types::{AwaitedOffset, ErrorCode, Offset, Uuid};
 
 const MAX_WAIT: Duration = Duration::from_millis(500);
+const MIN_IDLE_FETCH_INTERVAL: Duration = Duration::from_millis(5);
 /// The size limit of a response. One partition may fill it, because a link with high latency carries one at a time.
 const MAX_RESPONSE_BYTES: usize = 8 << 20;
 /// A fetcher has at most twice this many bytes that are not committed, so it outruns neither disks nor followers.
@@ -150,6 +151,10 @@ impl Fetcher {
                 // Queue behind the other fetchers, which share the throttle.
                 delay = delay.max(cost.min(MAX_WAIT) + Duration::from_millis(2));
             }
+            // Do not spin on a source that responds immediately with nothing new.
+            if self.changed.is_empty() && !has_new {
+                delay = delay.max(MIN_IDLE_FETCH_INTERVAL.saturating_sub(elapsed));
+            }
             drop(frame);
             if !delay.is_zero() {
                 tokio::time::sleep(delay).await;
@@ -238,6 +243,8 @@ impl Fetcher {
             for data in &topic.partitions {
                 let (key, records) = ((topic.topic_id, Arc::clone(&name), data.partition_index), records_of(data));
                 let Some((assignment, offset)) = self.partitions.get_mut(&key) else { continue };
+                let before = *offset;
+                bytes += records.len();
                 if assignment.is_current() {
                     let checked = check_code("Fetch", data.error_code).map_err(Problem::from);
                     match checked.and_then(|()| assignment.leader.append(*offset, records, data.high_watermark, now)) {
@@ -247,10 +254,9 @@ impl Fetcher {
                 }
                 if !assignment.is_current() {
                     self.partitions.remove(&key);
-                } else if records.is_empty() {
+                } else if *offset == before {
                     continue;
                 }
-                bytes += records.len();
                 self.last_served = Some(key.clone());
                 self.changed.insert(key);
             }

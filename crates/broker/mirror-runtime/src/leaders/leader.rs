@@ -18,6 +18,7 @@ use record::{BatchError, BatchHeader, Batches};
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::ops::{Range, RangeInclusive};
 use std::rc::Rc;
 use std::sync::Arc;
 use tokio::time::{Duration, Instant};
@@ -28,12 +29,17 @@ const MAX_BACKOFF: Duration = Duration::from_secs(2);
 /// The time between two attempts of a failed partition, in case the cause was removed at the source.
 const FAILURE_BACKOFF: Duration = Duration::from_secs(30);
 /// The position of the leader epoch in a batch. The CRC does not cover it.
-const LEADER_EPOCH_FIELD: std::ops::Range<usize> = 12..16;
+const LEADER_EPOCH_FIELD: Range<usize> = 12..16;
+/// The highest leader epoch that is accepted from a source, so that the local epochs fit above it.
+const MAX_EPOCH: LeaderEpoch = LeaderEpoch(1 << 30);
 /// The highest offset that is accepted from a source, so that offset arithmetic cannot overflow.
 pub(super) const MAX_OFFSET: i64 = 1 << 62;
 
 /// The partitions of one mirror that this node leads, by topic ID and index.
 pub(super) type Leaders = Rc<RefCell<BTreeMap<(Uuid, i32), Rc<MirrorLeader>>>>;
+
+/// A description of lost or skipped records, and the first offset that was removed (-1 if none was).
+pub(super) type Incident = (String, Offset);
 
 /// The reason why a partition is not making progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,7 +84,7 @@ pub(super) struct LeaderState {
     phase: Phase,
     backoff: Duration,
     pub(super) problem: Option<Problem>,
-    last_incident: String,
+    last_incident: Incident,
     /// Whether alignment has found the log to be a prefix of the source's.
     pub(super) is_verified: bool,
     /// Whether the cutover has ended all transactions.
@@ -133,7 +139,9 @@ impl MirrorLeader {
             phase: Phase::Unassigned { retry_at: Instant::now() },
             backoff: INITIAL_BACKOFF,
             problem: Some("connecting to the source".into()),
-            last_incident: previous.map(|previous| previous.state.borrow().last_incident.clone()).unwrap_or_default(),
+            last_incident: previous
+                .map(|previous| previous.state.borrow().last_incident.clone())
+                .unwrap_or((String::new(), Offset::NONE)),
             is_verified: false,
             is_cut_over: false,
             last_epoch: LeaderEpoch(0),
@@ -172,10 +180,10 @@ impl MirrorLeader {
         }
     }
 
-    /// Records that the log was truncated. `incident` describes the records that this lost or skipped.
-    pub(super) fn on_truncated(&self, incident: Option<String>) {
+    /// Records that the log was truncated.
+    pub(super) fn on_truncated(&self, incident: Option<Incident>) {
         if let Some(incident) = incident {
-            tracing::warn!(partition = %self.partition.tp, "mirror {incident}");
+            tracing::warn!(partition = %self.partition.tp, "mirror {}", incident.0);
             self.state.borrow_mut().last_incident = incident;
         }
         self.await_epoch(LeaderEpoch::NONE);
@@ -238,7 +246,8 @@ impl MirrorLeader {
             leader_epoch: self.epoch.0,
             state: partition_state.name().into(),
             reason: reason.to_owned().into(),
-            last_incident: state.last_incident.clone().into(),
+            last_incident: state.last_incident.0.clone().into(),
+            truncation_offset: state.last_incident.1.0,
             is_verified: state.is_verified,
             log_start_offset: log.log_start.0,
             log_end_offset: log.log_end.0,
@@ -260,7 +269,9 @@ impl MirrorLeader {
         source_end: i64,
         now: Timestamp,
     ) -> Result<Offset, Problem> {
-        let checked = check_batches(bytes, fetch_offset, self.state.borrow().last_epoch)?;
+        let known_epoch = self.source().map(|source| source.epoch).filter(|epoch| (1..MAX_EPOCH.0).contains(&epoch.0));
+        let epochs = self.state.borrow().last_epoch..=known_epoch.unwrap_or(MAX_EPOCH);
+        let checked = check_batches(bytes, fetch_offset..Offset(source_end), epochs)?;
         if !self.epoch.is_past_cluster_gap(checked.last_epoch) {
             self.await_epoch(checked.last_epoch);
             return Ok(fetch_offset);
@@ -303,7 +314,12 @@ impl MirrorLeader {
         if !config.is_compacted {
             return Ok(());
         }
-        let caught_up_time = state.caught_up_time()?;
+        let mut caught_up_time = state.caught_up_time()?;
+        if caught_up_time < 0 && self.link.is_failback && state.copy_start_time == 0 {
+            // The records predate the mirror, so only their timestamps say since when tombstones can be missing.
+            let last = self.partition.read_internal(self.partition.log_end().plus(-1), 1)?;
+            caught_up_time = BatchHeader::parse(&last).map_or(0, |header| header.max_timestamp.0.max(0));
+        }
         if caught_up_time < state.copy_start_time || now.0.saturating_sub(caught_up_time) <= config.delete_retention_ms
         {
             return Ok(());
@@ -324,22 +340,35 @@ struct CheckedBatches<'a> {
     has_gap: bool,
 }
 
-/// Parses fetched batches. A batch without a usable leader epoch, which Apache Kafka never writes, gets that of its
-/// predecessor, because local replication depends on the epochs.
-fn check_batches(bytes: &[u8], fetch_offset: Offset, last_epoch: LeaderEpoch) -> Result<CheckedBatches<'_>, Problem> {
-    let (mut start, mut end, mut next) = (0, 0, fetch_offset);
-    let (mut last_epoch, mut has_gap, mut replaced_epochs) = (last_epoch, false, Vec::new());
+/// Parses fetched batches, and checks the fields that their CRC does not cover. `offsets` goes from the fetch offset to
+/// the source's high watermark, and `epochs` from the last batch's leader epoch to the source's current one.
+///
+/// A batch with a lower epoch, which Apache Kafka never writes, gets that of its predecessor, because local replication
+/// depends on the epochs.
+fn check_batches(
+    bytes: &[u8],
+    offsets: Range<Offset>,
+    epochs: RangeInclusive<LeaderEpoch>,
+) -> Result<CheckedBatches<'_>, Problem> {
+    let (mut start, mut end, mut next) = (0, 0, offsets.start);
+    let (mut last_epoch, mut has_gap, mut replaced_epochs) = (*epochs.start(), false, Vec::new());
     for batch in Batches::new(bytes) {
         let header = match batch.map(|batch| batch.header) {
-            Ok(header) if is_in_range(&header) => header,
+            Ok(header) if is_in_range(&header) && header.leader_epoch <= *epochs.end() => header,
             Err(BatchError::Truncated { .. }) => break,
             _ if end > start => break,
             invalid => return Err(invalid_batch(next, invalid.err())),
         };
         // Some Kafka-compatible brokers return batches from before the fetch offset, which consumers skip.
-        if start == end && header.last_offset() < fetch_offset {
+        if start == end && header.last_offset() < offsets.start {
             (start, end) = (end + header.size, end + header.size);
             continue;
+        }
+        // Compaction leaves gaps, but so does a corrupt base offset.
+        let overlaps = end > start && header.base_offset < next;
+        if overlaps || (header.base_offset > next && (header.base_offset >= offsets.end || (start > 0 && start == end)))
+        {
+            return Err(invalid_batch(offsets.start, None));
         }
         if header.leader_epoch < last_epoch {
             replaced_epochs.push((end - start, last_epoch));
@@ -365,7 +394,7 @@ fn invalid_batch(offset: Offset, error: Option<BatchError>) -> Problem {
              once the source has deleted those records"
         ),
         Some(error) => format!("the source sent an invalid batch at offset {offset}: {error}"),
-        None => format!("the source sent a batch with invalid offsets at offset {offset}"),
+        None => format!("the source sent a batch with an impossible offset or leader epoch after offset {offset}"),
     })
 }
 
@@ -389,16 +418,17 @@ mod tests {
     #[test]
     fn earlier_and_partial_batches_are_dropped_without_copying() {
         let bytes = batches(&[(4, 1), (5, 1), (6, 3), (9, 3)]);
-        let checked = check_batches(&bytes[..bytes.len() - 1], Offset(5), LeaderEpoch(1)).unwrap();
+        let checked =
+            check_batches(&bytes[..bytes.len() - 1], Offset(5)..Offset(10), LeaderEpoch(1)..=LeaderEpoch(3)).unwrap();
         assert!(matches!(checked.bytes, Cow::Borrowed(kept) if kept == batches(&[(5, 1), (6, 3)])));
         assert_eq!((checked.last_epoch, checked.has_gap), (LeaderEpoch(3), false));
-        assert!(check_batches(&bytes, Offset(5), LeaderEpoch(1)).unwrap().has_gap);
+        assert!(check_batches(&bytes, Offset(5)..Offset(10), LeaderEpoch(1)..=LeaderEpoch(3)).unwrap().has_gap);
     }
 
     #[test]
     fn missing_epochs_are_replaced() {
         let bytes = batches(&[(0, -1), (1, 2), (2, -1)]);
-        let checked = check_batches(&bytes, Offset(0), LeaderEpoch(0)).unwrap();
+        let checked = check_batches(&bytes, Offset(0)..Offset(10), LeaderEpoch(0)..=LeaderEpoch(3)).unwrap();
         assert_eq!(checked.bytes, batches(&[(0, 0), (1, 2), (2, 2)]));
         Batches::new(&checked.bytes).for_each(|batch| batch.unwrap().verify_crc().unwrap());
     }
@@ -407,8 +437,11 @@ mod tests {
     fn old_formats_and_impossible_offsets_stop_the_partition() {
         let mut old = batches(&[(0, 0)]);
         old[16] = 1;
-        for (bytes, expected) in [(old, "message format v1"), (batches(&[(i64::MAX, 0)]), "invalid offsets")] {
-            let problem = check_batches(&bytes, Offset(0), LeaderEpoch(0)).err();
+        let corrupt: [&[_]; 4] = [&[(i64::MAX, 0)], &[(0, 0), (65, 0)], &[(0, 0), (5, 0), (2, 0)], &[(0, 4)]];
+        for (bytes, expected) in
+            corrupt.map(|one| (batches(one), "impossible")).into_iter().chain([(old, "message format v1")])
+        {
+            let problem = check_batches(&bytes, Offset(0)..Offset(10), LeaderEpoch(0)..=LeaderEpoch(3)).err();
             assert!(matches!(&problem, Some(Problem::Failure(reason)) if reason.contains(expected)), "{problem:?}");
         }
     }

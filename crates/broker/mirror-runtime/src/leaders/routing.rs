@@ -40,7 +40,15 @@ pub(super) async fn run(manager: Arc<MirrorManager>, mirror: Mirror, leaders: Le
                 let (task_manager, fetchers) = (Arc::clone(&manager), Rc::clone(&fetchers));
                 manager.spawn(async move {
                     match fetchers.connect(&address).await {
-                        Ok(channel) => fetchers.add(alignment::align_all(&task_manager, &channel, assignments).await),
+                        Ok(channel) => fetchers.add(
+                            alignment::align_all(
+                                &task_manager,
+                                &channel,
+                                assignments,
+                                fetchers.config.max_truncated_records,
+                            )
+                            .await,
+                        ),
                         Err(error) => assignments.iter().for_each(|one| one.retry(error.clone().into())),
                     }
                 });

@@ -55,7 +55,8 @@ impl LockedPartitionState {
     /// compaction, or move to tiered storage.
     pub(super) fn rollback_offset(&self) -> Option<Offset> {
         let reported = self.rare.as_ref().and_then(|rare| rare.rollback_offset);
-        (self.is_mirrored && self.log.producers().has_transactions()).then(|| reported.unwrap_or(Offset::ZERO))
+        let (offset, had_transactions) = reported.unwrap_or((Offset::ZERO, true));
+        (self.is_mirrored && (had_transactions || self.log.producers().has_transactions())).then_some(offset)
     }
 
     pub(super) fn check_is_mirror_leader(&self, epoch: LeaderEpoch) -> Result<(), ApiError> {
@@ -145,9 +146,10 @@ impl Partition {
         }
     }
 
-    /// Records that no failover will truncate this replica below `offset`.
-    pub fn set_rollback_offset(&self, offset: Offset) {
-        self.lock().rare_mut().rollback_offset = Some(offset);
+    /// Records that no failover will truncate this replica below `offset`, and whether the partition has ever had a
+    /// transaction.
+    pub fn set_rollback_offset(&self, offset: Offset, had_transactions: bool) {
+        self.lock().rare_mut().rollback_offset = Some((offset, had_transactions));
     }
 
     /// Returns the transactions that have no marker in this log.

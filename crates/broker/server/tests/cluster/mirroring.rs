@@ -79,6 +79,10 @@ impl Site {
         self.admin.alter_mirror("m", &change).await.expect("the mirror should be changed");
     }
 
+    async fn set(&self, name: &str, value: &str) {
+        self.change(MirrorChange::Alter(BTreeMap::from([(name.to_owned(), Some(value.to_owned()))]))).await;
+    }
+
     /// Waits until the mirror's progress satisfies `is_reached`, and returns it.
     async fn wait_for(&self, is_reached: impl Fn(&MirrorProgress<'_>) -> bool) -> MirrorProgress<'static> {
         let mut last = None;
@@ -249,6 +253,8 @@ async fn group_offsets_follow_until_the_group_has_moved() {
         source.commit("g", offset).await;
         destination.wait_for_commit("g", copied).await;
     }
+    destination.commit("early", 9).await;
+    source.commit("early", 1).await;
     source.commit("moved", 3).await;
     destination.wait_for_commit("moved", 3).await;
     assert_eq!(destination.committed("moved").await, source.committed("moved").await);
@@ -256,6 +262,7 @@ async fn group_offsets_follow_until_the_group_has_moved() {
     source.admin.alter_share_offsets("queue", &BTreeMap::from([(("t".to_owned(), 0), 6)])).await.unwrap();
 
     destination.cut_over(CutoverKind::Promotion).await;
+    assert_eq!(destination.committed("early").await.unwrap().offset, 9);
     assert_eq!(destination.committed("moved").await.unwrap().offset, 8);
     assert_eq!(destination.admin.share_offsets("queue").await.unwrap()[&("t".to_owned(), 0)].start, Some(6));
 }
@@ -278,6 +285,12 @@ async fn acls_follow_and_local_ones_remain() {
         async || std::collections::BTreeSet::from_iter(destination.admin.acls(&AclFilter::MATCH_ALL).await.unwrap());
     wait_until("the ACL is copied", async || acls().await.iter().eq([&copied, &local])).await;
 
+    // Excluding a topic must not remove its ACLs, which may deny access.
+    destination.set("topics.exclude", "a,c").await;
+    source.create_with("t", 0..1).await;
+    destination.wait_for_offset("t", 1).await;
+    assert!(acls().await.contains(&copied));
+
     let open = Site::destination("mirror-acls-open", 1, &[]).await;
     open.mirror_from(&source, &[]).await;
     open.wait_for_problem("this cluster has no authorizer").await;
@@ -285,6 +298,14 @@ async fn acls_follow_and_local_ones_remain() {
     source.admin.delete_acls(&AclFilter::MATCH_ALL).await.unwrap();
     destination.wait_for(|progress| progress.acl_count == 0).await;
     assert!(acls().await.iter().eq([&local]));
+
+    // A failback takes over the ACLs that both clusters have.
+    source.admin.create_acls(std::slice::from_ref(&local)).await.unwrap();
+    destination.change(MirrorChange::Delete { delete_topics: true }).await;
+    destination.mirror_from(&source, &[("failback", "true")]).await;
+    destination.wait_for(|progress| progress.acl_count == 1).await;
+    source.admin.delete_acls(&AclFilter::MATCH_ALL).await.unwrap();
+    wait_until("the ACL is revoked", async || acls().await.is_empty()).await;
 }
 
 #[tokio::test]
@@ -330,7 +351,13 @@ async fn invalid_changes_are_rejected() {
     let (source, destination) = mirrored_pair("mirror-invalid", 1).await;
     assert_rejected(destination.try_mirror_from(&source, &[]).await, ErrorCode::DuplicateResource, "already exists");
     assert_rejected(source.try_mirror_from(&source, &[]).await, ErrorCode::InvalidRequest, "cannot mirror itself");
-    let secret = [("ssl.key.password", "${env:PATH}")];
+    let secret = [("security.protocol", "SSL"), ("ssl.key.password", "${env:PATH}")];
+    let device = [("security.protocol", "SSL"), ("ssl.truststore.location", "/dev/null")];
+    assert_rejected(
+        source.try_mirror_from(&destination, &device).await,
+        ErrorCode::InvalidConfig,
+        "not an existing file",
+    );
     assert_rejected(
         source.try_mirror_from(&destination, &secret).await,
         ErrorCode::InvalidConfig,

@@ -38,6 +38,12 @@ pub(crate) enum MirrorCommand {
         /// cluster has
         #[arg(long)]
         failback: bool,
+        /// Allow --failback on the cluster that took over last, as after a drill; removes everything written to the
+        /// topics since that cutover
+        #[arg(long, requires = "failback")]
+        discard_cutover: bool,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
         #[command(flatten)]
         connection: ConnectionArgs,
     },
@@ -214,9 +220,17 @@ pub(crate) async fn run(command: MirrorCommand) -> Result<(), Failure> {
         output::print_result(format, json!({ "name": name, done: true }), format_args!("{done} mirror {name}"))
     };
     match command {
-        MirrorCommand::Create { name, settings, failback, .. } => {
+        MirrorCommand::Create { name, settings, failback, discard_cutover, confirm, .. } => {
             let mut settings = settings.into_settings()?;
-            settings.extend(failback.then(|| ("failback".to_owned(), "true".to_owned())));
+            let mode = if discard_cutover { "discard-cutover" } else { "true" };
+            settings.extend(failback.then(|| ("failback".to_owned(), mode.to_owned())));
+            if settings.get("failback").is_some_and(|mode| mode != "false") {
+                confirm.ask(
+                    "remove the records that the source lacks from",
+                    "cluster",
+                    &[admin.client().metadata().source_address.clone()],
+                )?;
+            }
             create(&admin, &name, settings, format).await
         }
         MirrorCommand::List { .. } => report::print_list(&admin.describe_mirrors(None).await?, format),

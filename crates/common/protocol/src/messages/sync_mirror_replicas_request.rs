@@ -67,6 +67,7 @@ pub struct MirrorReplicaDirective {
     pub topic_id: Uuid,
     pub partition_index: i32,
     pub rollback_offset: i64,
+    pub has_transactions: bool,
     pub log_start_offset: i64,
     pub caught_up_time: i64,
     pub transactions_from: i64,
@@ -80,6 +81,7 @@ impl Default for MirrorReplicaDirective {
             topic_id: Default::default(),
             partition_index: Default::default(),
             rollback_offset: Default::default(),
+            has_transactions: Default::default(),
             log_start_offset: -1,
             caught_up_time: -1,
             transactions_from: Default::default(),
@@ -96,6 +98,7 @@ impl<'a> Decode<'a> for MirrorReplicaDirective {
         value.topic_id = reader.uuid()?;
         value.partition_index = reader.i32()?;
         value.rollback_offset = reader.i64()?;
+        value.has_transactions = reader.bool()?;
         value.log_start_offset = reader.i64()?;
         value.caught_up_time = reader.i64()?;
         value.transactions_from = reader.i64()?;
@@ -110,6 +113,7 @@ impl Encode for MirrorReplicaDirective {
         sink.uuid(self.topic_id);
         sink.i32(self.partition_index);
         sink.i64(self.rollback_offset);
+        sink.bool(self.has_transactions);
         sink.i64(self.log_start_offset);
         sink.i64(self.caught_up_time);
         sink.i64(self.transactions_from);
@@ -129,7 +133,6 @@ impl Encode for MirrorReplicaDirective {
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct MirrorCutover {
     pub roll_back: bool,
-    pub has_transactions: bool,
     pub commits: Vec<i64>,
     pub unknown_tags: UnknownTags,
 }
@@ -139,7 +142,6 @@ impl<'a> Decode<'a> for MirrorCutover {
     fn decode(reader: &mut Reader<'a>, _version: i16) -> Result<Self, DecodeError> {
         let mut value = Self::default();
         value.roll_back = reader.bool()?;
-        value.has_transactions = reader.bool()?;
         value.commits = reader.array(true, |reader| reader.i64())?;
         reader.tagged(&mut value.unknown_tags, |_, _| Ok(false))?;
         Ok(value)
@@ -149,7 +151,6 @@ impl<'a> Decode<'a> for MirrorCutover {
 impl Encode for MirrorCutover {
     fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.bool(self.roll_back);
-        sink.bool(self.has_transactions);
         sink.length(true, Some(self.commits.len()))?;
         for element in &self.commits {
             sink.i64(*element);

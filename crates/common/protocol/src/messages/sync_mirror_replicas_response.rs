@@ -82,6 +82,7 @@ pub struct MirrorLeaderStatus<'a> {
     pub state: Cow<'a, str>,
     pub reason: Cow<'a, str>,
     pub last_incident: Cow<'a, str>,
+    pub truncation_offset: i64,
     pub is_verified: bool,
     pub log_start_offset: i64,
     pub log_end_offset: i64,
@@ -103,6 +104,7 @@ impl Default for MirrorLeaderStatus<'_> {
             state: Default::default(),
             reason: Default::default(),
             last_incident: Default::default(),
+            truncation_offset: -1,
             is_verified: Default::default(),
             log_start_offset: Default::default(),
             log_end_offset: Default::default(),
@@ -127,6 +129,7 @@ impl<'a> Decode<'a> for MirrorLeaderStatus<'a> {
         value.state = reader.string(true)?;
         value.reason = reader.string(true)?;
         value.last_incident = reader.string(true)?;
+        value.truncation_offset = reader.i64()?;
         value.is_verified = reader.bool()?;
         value.log_start_offset = reader.i64()?;
         value.log_end_offset = reader.i64()?;
@@ -149,6 +152,7 @@ impl Encode for MirrorLeaderStatus<'_> {
         sink.string(true, Some(&self.state))?;
         sink.string(true, Some(&self.reason))?;
         sink.string(true, Some(&self.last_incident))?;
+        sink.i64(self.truncation_offset);
         sink.bool(self.is_verified);
         sink.i64(self.log_start_offset);
         sink.i64(self.log_end_offset);
@@ -179,6 +183,7 @@ impl MirrorLeaderStatus<'_> {
             state: Cow::Owned(self.state.into_owned()),
             reason: Cow::Owned(self.reason.into_owned()),
             last_incident: Cow::Owned(self.last_incident.into_owned()),
+            truncation_offset: self.truncation_offset,
             is_verified: self.is_verified,
             log_start_offset: self.log_start_offset,
             log_end_offset: self.log_end_offset,

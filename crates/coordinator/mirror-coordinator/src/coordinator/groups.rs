@@ -9,20 +9,21 @@ use std::collections::BTreeMap;
 impl MirrorCoordinator {
     /// Returns the source's group offsets, lowered to the records that this cluster has.
     ///
-    /// A cutover that rolls transactions back takes the offsets of the recovery point. Later ones could skip input whose
-    /// output has been removed. For the same reason, a group that had no offset then restarts from the beginning.
+    /// A mirror with transactions uses the offsets of the recovery point, because later ones would skip input whose
+    /// output a failover removes. For the same reason, a failover restarts a group that had no offset then.
     #[must_use]
     pub fn group_targets(&self, mirror: &Mirror) -> Groups {
         let is_stopping = mirror.state == MirrorState::Stopping;
-        let rolls_back = is_stopping && mirror.cutover != CutoverKind::KeepAll && self.has_transactions();
         let point = self.stored.recovery_point.as_ref().filter(|_| mirror.cutover != CutoverKind::DiscardAll);
+        let rolls_back =
+            (is_stopping || point.is_some()) && mirror.cutover != CutoverKind::KeepAll && self.has_transactions();
         let target = |id: &String, name: &PartitionName, latest: &GroupOffset| {
             let leader = self.leaders.get(name)?;
             let is_ready =
                 if is_stopping { leader.state == MirrorPartitionState::Stopped.name() } else { leader.is_verified };
             let at_point = || point?.groups.get(id)?.offsets.get(name).cloned();
             let offset = if rolls_back {
-                at_point().unwrap_or(GroupOffset::at(leader.log_start_offset))
+                at_point().or(is_stopping.then(|| GroupOffset::at(leader.log_start_offset)))?
             } else {
                 latest.clone()
             };
@@ -36,24 +37,29 @@ impl MirrorCoordinator {
     }
 
     /// Returns the offsets to commit for a group that has the `current` ones on this cluster. A group that has consumed
-    /// beyond the copied offsets here keeps its progress, unless those records no longer exist.
+    /// beyond the copied offsets here keeps its progress, except for the progress that predates a failback.
     pub fn plan_group_commit(
         &mut self,
         group: &str,
         targets: &GroupOffsets,
         current: &BTreeMap<PartitionName, GroupOffset>,
+        is_failback: bool,
     ) -> GroupOffsets {
         let mut offsets = BTreeMap::new();
         for (name, target) in &targets.offsets {
             let current = current.get(name);
             let highest = self.stored.highest_copied_offsets.entry((group.to_owned(), name.clone()));
-            let highest = highest.or_insert(current.map_or(0, |current| current.offset));
+            let highest = highest.or_insert(current.filter(|_| is_failback).map_or(0, |current| current.offset));
             *highest = target.offset.max(*highest);
             let stopped = self.leaders.get(name).filter(|leader| leader.state == MirrorPartitionState::Stopped.name());
             let next = match current.filter(|current| current.offset > *highest) {
                 Some(own) => lower_to(own.clone(), stopped.map_or(i64::MAX, |leader| leader.log_end_offset)),
                 None => target.clone(),
             };
+            if stopped.is_some() && next != *target {
+                let note = format!("group {group} keeps the later offsets that it has committed on this cluster");
+                self.stored.cutover_notes.insert(note);
+            }
             if current != Some(&next) {
                 offsets.insert(name.clone(), next);
             }

@@ -83,7 +83,24 @@ impl MirrorCoordinator {
             point.outdated_ms += elapsed_ms.clamp(0, MAX_SAMPLE_INTERVAL_MS);
             point.outdated_ms > EXPIRATION_MS
         };
-        if self.stored.recovery_point.take_if(has_expired).is_some() {
+        self.stored.recovery_point.take_if(has_expired);
+        self.clear_discarded_offsets();
+    }
+
+    /// Discards the recovery point and the pending samples, unless they are older than `time`.
+    pub(super) fn discard_recovery_points_from(&mut self, time: i64) {
+        self.pending.retain(|pending| pending.sample.time < time);
+        self.stored.recovery_point.take_if(|point| point.time >= time);
+    }
+
+    /// Returns a partition's log start offset in the oldest pending sample.
+    pub(super) fn oldest_pending_start(&self, name: &PartitionName) -> Option<i64> {
+        self.pending.iter().find_map(|pending| pending.sample.partitions.get(name)?.start)
+    }
+
+    /// Removes the partitions' offsets of a recovery point that has been discarded.
+    pub(super) fn clear_discarded_offsets(&mut self) {
+        if self.stored.recovery_point.is_none() {
             self.stored.partitions.values_mut().for_each(|partition| partition.recovery = None);
         }
     }
@@ -173,7 +190,10 @@ impl MirrorCoordinator {
             return None;
         }
         let lagging = self.pending.first().and_then(PendingSample::lagging_partition);
-        let reason = self.undecided.clone().or(lagging.map(|(topic, index)| format!("{topic}-{index} is behind")))?;
+        let reason = match self.latest.as_ref()?.is_consistent {
+            true => self.undecided.clone().or(lagging.map(|(topic, index)| format!("{topic}-{index} is behind")))?,
+            false => "a broker or partition of the source is unavailable, or its topics are changing".to_owned(),
+        };
         Some(format!("the recovery point cannot advance: {reason}"))
     }
 }

@@ -107,13 +107,15 @@ fn mirror_with_a_steady_lag_keeps_getting_recovery_points() {
 }
 
 #[test]
-fn recovery_point_expires_only_after_an_hour_of_contact_with_the_source() {
+fn recovery_point_expires_only_after_holding_back_new_records_for_an_hour() {
     let coordinator = &mut new_coordinator();
     cycle(coordinator, Some(sample(1, 10)), leaders([10, 10]));
     cycle(coordinator, Some(sample(2, 20)), leaders([20, 10]));
-    cycle(coordinator, None, leaders([20, 10]));
-    let mut points =
-        (0..=61).map(|minute| cycle(coordinator, Some(sample(5 * HOUR_MS + minute * 60_000, 30)), leaders([30, 10])));
+    for minute in 0..300 {
+        assert_eq!(cycle(coordinator, Some(sample(3 + minute * 60_000, 20)), leaders([20, 10])), Some(1));
+    }
+    let mut points = (0..=61)
+        .map(|minute| cycle(coordinator, Some(sample(5 * HOUR_MS + minute * 60_000, 30)), leaders([30 + minute, 10])));
     assert_eq!((points.nth(59), points.last()), (Some(Some(1)), Some(None)));
     assert_eq!(directive(coordinator), (30, 15));
 }
@@ -125,4 +127,14 @@ fn exact_group_offsets_are_preferred_for_five_seconds() {
     cycle(coordinator, Some(sample(0, 10)), leaders([10, 10]));
     assert_eq!(cycle(coordinator, inexact(4_999), leaders([20, 20])), Some(0));
     assert_eq!(cycle(coordinator, inexact(5_000), leaders([20, 20])), Some(5_000));
+}
+
+#[test]
+fn truncation_below_the_recovery_point_discards_it() {
+    let coordinator = &mut new_coordinator();
+    cycle(coordinator, Some(sample(1, 10)), leaders([10, 10]));
+    let mut reports = leaders([15, 10]);
+    (reports[0].last_incident, reports[0].truncation_offset) = ("removed".into(), 9);
+    assert_eq!(cycle(coordinator, None, reports.clone()), None);
+    assert_eq!(cycle(coordinator, Some(sample(2, 10)), reports), Some(2));
 }

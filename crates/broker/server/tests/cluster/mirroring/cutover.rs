@@ -55,6 +55,7 @@ async fn fail_over_during_transactions(name: &str, kind: CutoverKind) -> (Vec<Ve
         })
         .await;
 
+    destination.wait_for_commit("movers", 2).await;
     destination.pause().await;
     let (last_segment, size) = (FIRST_SEGMENT.replace("t-0", "t-2"), source.cluster.log_bytes(1, "t-2"));
     write_in_transaction(&producer, 2, true).await;
@@ -63,7 +64,11 @@ async fn fail_over_during_transactions(name: &str, kind: CutoverKind) -> (Vec<Ve
     source.cluster.corrupt_byte(1, &last_segment, size as usize + 65);
     destination.change(MirrorChange::Resume).await;
     destination.wait_for(|progress| progress.partitions().map(|(_, one)| one.mirrored_end_offset).eq([7, 6, 4])).await;
-    destination.wait_for_commit("movers", 3).await;
+    assert_eq!(
+        destination.committed("movers").await.map(|one| one.offset),
+        Some(2),
+        "offsets follow the recovery point"
+    );
 
     // The coordinator fails too, and its node returns only after the failover.
     let coordinator = destination
@@ -160,6 +165,9 @@ async fn failback_copies_only_the_difference() {
     second.produce("t", 100..105).await;
     second.commit("g", 12).await;
 
+    second.change(MirrorChange::Delete { delete_topics: false }).await;
+    second.mirror_from(&first, &[("failback", "true")]).await;
+    second.wait_for_problem("--discard-cutover").await;
     first.mirror_from(&second, &[]).await;
     first.wait_for_problem("--failback").await;
     first.change(MirrorChange::Delete { delete_topics: false }).await;
@@ -200,4 +208,20 @@ async fn tiered_topic_is_mirrored_into_tiered_storage() {
     produce_range(&destination.client, 3_100..5_000).await;
     wait_until("the new records are offloaded", async || is_offloaded(&destination)).await;
     destination.assert_values("t", 7..5_000).await;
+}
+
+#[tokio::test]
+async fn recovery_point_survives_a_new_topic_but_not_the_addition_of_an_old_one() {
+    let (source, destination) =
+        (Site::source("mirror-joins", 1, &[]).await, Site::destination("mirror-joins", 1, &[]).await);
+    source.create_with("old", 0..3).await;
+    destination.mirror_from(&source, &[("topics.exclude", "old"), (THROTTLE, "1")]).await;
+    destination.wait_for(|progress| progress.recovery_point_time >= 0).await;
+    destination.change(MirrorChange::Pause).await;
+    destination.wait_for(|progress| progress.state == "paused").await;
+    source.create_with("new", 0..20).await;
+    destination.change(MirrorChange::Resume).await;
+    assert!(destination.wait_for(|progress| progress.topics.len() == 1).await.recovery_point_time >= 0);
+    destination.set("topics.exclude", "").await;
+    assert_eq!(destination.wait_for(|progress| progress.topics.len() == 2).await.recovery_point_time, -1);
 }

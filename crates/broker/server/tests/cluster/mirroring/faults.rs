@@ -4,6 +4,7 @@ use super::{FIRST_SEGMENT, Site, mirrored_pair};
 use crate::cluster::nodes::wait_until;
 use crate::{consume_values, create};
 use client::{MirrorChange, NewTopic, ProducerRecord};
+use protocol::mirror::CutoverKind;
 use std::collections::BTreeMap;
 
 #[tokio::test]
@@ -70,12 +71,18 @@ async fn mirror_truncates_after_an_unclean_election_at_the_source() {
     source.produce("t", 0..5).await;
     source.cluster.stop(3).await;
     source.produce("t", 5..10).await;
-    destination.mirror_from(&source, &[]).await;
+    destination.mirror_from(&source, &[("truncation.max.records", "4")]).await;
     destination.wait_for_offset("t", 10).await;
 
     source.cluster.kill(2).await;
     source.cluster.start_node(3);
     source.produce("t", 100..108).await;
+    destination
+        .wait_for_partition("t", |one| one.state == "failed" && one.reason.contains("lost offsets 5 to 9"))
+        .await;
+    destination.commit("local", 10).await;
+    destination.set("truncation.max.records", "5").await;
+    destination.wait_for_commit("local", 5).await;
     destination.wait_for_offset("t", 13).await;
     destination.wait_for_partition("t", |one| one.last_incident.starts_with("removed offsets 5 to 9")).await;
     let expected = source.cluster.read_bytes(3, FIRST_SEGMENT);
@@ -130,6 +137,14 @@ async fn compaction_gaps_are_copied_unless_tombstones_may_be_missing() {
     overwrite_and_compact(10..20).await;
     destination.cluster.advance_minutes(25 * 60);
     destination.change(MirrorChange::Resume).await;
+    destination
+        .wait_for_partition("t", |one| one.state == "failed" && one.reason.contains("delete.retention.ms"))
+        .await;
+
+    // The same holds for a new mirror that takes the old records over.
+    destination.cut_over(CutoverKind::KeepAll).await;
+    destination.change(MirrorChange::Delete { delete_topics: false }).await;
+    destination.mirror_from(&source, &[("failback", "discard-cutover")]).await;
     destination
         .wait_for_partition("t", |one| one.state == "failed" && one.reason.contains("delete.retention.ms"))
         .await;

@@ -1,6 +1,8 @@
 //! `thalweg mirror promote` and `thalweg mirror failover`. The brokers do the work, so either can be run again.
 
-use super::report::{NO_COORDINATOR, find_mirror, format_offset, print_field, print_times, wait_for_progress};
+use super::report::{
+    NO_COORDINATOR, find_mirror, format_offset, print_field, print_partition_messages, print_times, wait_for_progress,
+};
 use clap::ValueEnum;
 use cli_common::confirm::ConfirmArgs;
 use cli_common::options::{ConnectionArgs, OutputFormat};
@@ -33,7 +35,10 @@ pub(super) async fn promote(admin: &Admin, name: &str, connection: &ConnectionAr
     if !is_irreversible(&before) {
         admin.alter_mirror(name, &MirrorChange::Cutover(CutoverKind::Promotion)).await?;
     }
-    match wait_for_cutover(admin, name, connection, &mut signals).await? {
+    match wait_for_cutover(admin, name, connection, &mut signals)
+        .await
+        .unwrap_or_else(|error| Err(error.into_message()))
+    {
         Ok(mirror) if mirror.state == MirrorState::Promoted.name() => print_result(&mirror, connection.output),
         Ok(mirror) => Err(Failure::msg(format!("mirror {name} was not promoted: its state is {}", mirror.state))),
         Err(reason) => {
@@ -152,6 +157,9 @@ fn print_result(mirror: &DescribedMirror<'_>, format: OutputFormat) -> Result<()
             &format!("{verb} mirror {name}: {topics}, {} known to be missing", format_count(missing, "record")),
             format,
         )?;
+    }
+    if format == OutputFormat::Text {
+        print_partition_messages(&progress)?;
     }
     progress.notes.iter().for_each(output::print_warning);
     Ok(())

@@ -166,7 +166,7 @@ fn topic_row(topic: &MirroredTopic<'_>) -> Vec<String> {
 }
 
 /// Prints the reasons and incidents, once for all partitions of a topic that share one.
-fn print_partition_messages(progress: &MirrorProgress<'_>) -> Result<(), Failure> {
+pub(super) fn print_partition_messages(progress: &MirrorProgress<'_>) -> Result<(), Failure> {
     let mut partitions: BTreeMap<(&str, &str), Vec<i32>> = BTreeMap::new();
     for (topic, one) in progress.partitions() {
         for message in [&one.reason, &one.last_incident].into_iter().filter(|message| !message.is_empty()) {
