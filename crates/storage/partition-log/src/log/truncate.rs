@@ -158,6 +158,9 @@ impl Log {
 
     /// Removes all records at or after `offset`. If `offset` is inside a batch, the whole batch is removed.
     ///
+    /// A tiered log keeps its log start offset, or as a leader it would delete the remote segments below `offset`. If
+    /// `offset` is below its local segments, it restarts empty at its log start offset, and must be replicated again.
+    ///
     /// The recovery point checkpoint must not exceed [`Log::recovery_point_for_truncation`].
     ///
     /// # Errors
@@ -167,18 +170,23 @@ impl Log {
         if offset >= self.log_end {
             return Ok(());
         }
-        if offset <= self.segments[0].base {
-            return self.truncate_fully(offset);
+        let first = self.segments[0].base;
+        if offset < first || (offset == first && self.tiered_start.is_none()) {
+            return self.truncate_fully(self.tiered_start.map_or(offset, |start| start.min(offset)));
         }
         let at = self.segments.partition_point(|segment| segment.base < offset).saturating_sub(1);
         let disk = Arc::clone(&self.disk);
         let dir = self.partition_dir.clone();
         let segment = &mut self.segments[at];
         let (base, log_path) = (segment.base, dir.segment_file_path(segment.base, "log"));
-        let found = segment
-            .locate_by_offset(disk.as_ref(), &dir, offset)
-            .map_err(|error| read_error_to_log_error(error, &log_path))?;
-        let position = found.map_or(segment.size, |found| found.position);
+        let position = if offset == base {
+            0
+        } else {
+            let found = segment.locate_by_offset(disk.as_ref(), &dir, offset);
+            found
+                .map_err(|error| read_error_to_log_error(error, &log_path))?
+                .map_or(segment.size, |found| found.position)
+        };
         self.truncation_count += 1;
         self.max_timestamp_scan = None;
         self.set_unflushed(true);

@@ -92,6 +92,9 @@ fn dedup_window_is_restored_without_the_batches() {
     let mut replica = new_log(&FaultyMemDisk::new(2));
     replica.reset_from_remote(Offset(14), Offset::ZERO, b"0\n1\n0 0\n", &snapshot).unwrap();
     assert_has_window(&mut replica);
+    append_producer_batch(&mut replica, 7, 0, 14).unwrap();
+    replica.truncate_to(Offset(14)).unwrap();
+    assert_has_window(&mut replica);
 }
 
 #[test]

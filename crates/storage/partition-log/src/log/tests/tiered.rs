@@ -166,3 +166,16 @@ fn leader_epochs_of_tiered_records_survive_crash() {
     assert_eq!((log.log_start(), log.local_start()), (Offset::ZERO, closed[2].base_offset));
     assert_eq!(log.epochs().epoch_for_offset(Offset::ZERO), Some(LeaderEpoch(0)));
 }
+
+#[test]
+fn truncation_of_all_local_records_does_not_advance_the_log_start_offset() {
+    for (to, start, end, epoch) in [(500, 7, 500, Some(0)), (499, 7, 7, None), (3, 3, 3, None)] {
+        let mut log = populated_tiered_log(&FaultyMemDisk::new(1));
+        let producers = crate::ProducerStates::default().to_snapshot();
+        log.reset_from_remote(Offset(500), Offset(7), b"0\n1\n0 0\n", &producers).unwrap();
+        append_batch(&mut log, 3, 20);
+        log.truncate_to(Offset(to)).unwrap();
+        assert_eq!((log.log_start(), log.log_end(), log.size_bytes()), (Offset(start), Offset(end), 0));
+        assert_eq!(log.epochs().epoch_for_offset(Offset(7)), epoch.map(LeaderEpoch));
+    }
+}
