@@ -257,3 +257,19 @@ fn producer_ids_of_another_cluster_are_forgotten() {
         assert!(!append_producer_batch(&mut log, 8, 0, 0).unwrap().is_duplicate);
     }
 }
+
+#[test]
+fn producer_state_from_tiered_storage_survives_a_power_loss() {
+    let mut source = new_log(&FaultyMemDisk::new(1));
+    append_producer_batch(&mut source, 7, 0, 0).unwrap();
+    let snapshot = source.producers().to_snapshot();
+    for seed in 0..20 {
+        let disk = FaultyMemDisk::new(seed);
+        let mut log = new_log(&disk);
+        append_producer_batch(&mut log, 8, 0, 0).unwrap();
+        super::sync_log(&disk, &mut log);
+        log.reset_from_remote(Offset(2), Offset::ZERO, b"0\n1\n0 0\n", &snapshot).unwrap();
+        let (log, _) = reopen_log(&disk.crash(), false, Offset::ZERO).unwrap();
+        assert_eq!(log.producers().to_snapshot(), snapshot, "seed {seed}");
+    }
+}
