@@ -47,8 +47,10 @@ impl Partition {
             self.dir_context.load().flusher.request_segment_flush();
         }
         let end = state.last_stable_offset().min(state.synced_end_offset());
-        // Stay one record below, so that a truncation leaves a local segment with the producer state.
-        state.rollback_offset().map_or(end, |rollback| end.min(rollback.max(Offset(1)).plus(-1)))
+        // Compaction stays one record below, so that a truncation leaves a segment with the producer state. A tiered
+        // log keeps that state anyway, and a backup needs its last record uploaded.
+        let margin = i64::from(!self.is_tiered());
+        state.rollback_offset().map_or(end, |rollback| end.min(rollback.max(Offset(margin)).plus(-margin)))
     }
 
     /// Returns whether compaction or tiered storage is waiting for a flush of this log.

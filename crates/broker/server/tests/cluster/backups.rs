@@ -6,8 +6,8 @@ use crate::{WAIT_TIMEOUT, connect_client, create, produce, read_partition_values
 use backup_runtime::{BackupError, RestoreOptions, RestorePlan};
 use client::acl::Acl;
 use client::{
-    Admin, CommittedOffset, ConfigResource, Isolation, NewTopic, Producer, ProducerOptions, ProducerRecord,
-    TransactionOptions,
+    Admin, CommittedOffset, ConfigResource, Isolation, MirrorChange, NewTopic, Producer, ProducerOptions,
+    ProducerRecord, TransactionOptions,
 };
 use config::{Properties, TieredStorageConfig};
 use metadata::MetadataVersion;
@@ -15,6 +15,7 @@ use protocol::messages::cluster_backup_response::BackupSummary;
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use protocol::messages::prepare_backup_request::PrepareBackupRequest;
 use protocol::messages::restore_partition_request::RestorePartitionRequest;
+use protocol::mirror::CutoverKind;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -404,4 +405,44 @@ async fn backup_and_restore_requests_are_authorized() {
     assert!(admin.cluster_backup(false).await.unwrap().latest.is_some());
     assert_fails(admin.cluster_backup(true).await, denied.name());
     assert_fails(cluster.plan(None, None).await, denied.name());
+}
+
+#[tokio::test]
+async fn mirrored_and_promoted_topics_are_restored() {
+    let source = Cluster::start_second("backups-source", 1, &SINGLE_NODE_CONFIGS);
+    source.wait_ready().await;
+    let client = connect_client(&source).await;
+    create(&client, "t", &[("retention.ms", "-1")]).await.unwrap();
+    let transactional = Some(TransactionOptions { id: "tx".to_owned(), timeout: WAIT_TIMEOUT });
+    let producer =
+        Producer::new(client.clone(), ProducerOptions { transactional, ..Default::default() }).await.unwrap();
+    for values in [0..2, 2..5, 90..92, 5..7] {
+        producer.begin_transaction().unwrap();
+        send(&producer, "t", values.clone()).await;
+        if values.start == 90 { producer.abort().await } else { producer.commit().await }.unwrap();
+    }
+    Admin::new(client).delete_records("t", 0, 4).await.unwrap();
+
+    let store = TempDir::new("backups");
+    let old = TestCluster::start(&store, 0, 1, &[]).await;
+    let settings = [("bootstrap.servers".into(), source.bootstrap_servers()), ("sync.interval.ms".into(), "50".into())];
+    old.admin.alter_mirror("m", &MirrorChange::Create(settings.into())).await.unwrap();
+    let range = async || old.admin.client().offset_range("t", 0, Isolation::ReadCommitted).await.ok();
+    wait_until("the topic is mirrored", async || range().await == Some((4, 13))).await;
+    let topic = ConfigResource::Topic("t".to_owned());
+    set_config(old.admin.client(), &topic, "remote.storage.enable", Some("true")).await.unwrap();
+    let assert_restores = async |number, end| {
+        let backup = tokio::time::timeout(WAIT_TIMEOUT, old.back_up()).await.expect("all records should be uploaded");
+        assert!(backup.problems.is_empty(), "{backup:?}");
+        let new = TestCluster::start(&store, number, 1, OWN_PREFIX).await;
+        new.restore(Some(SOURCE_PREFIX)).await;
+        new.write("t", end..end + 1).await;
+        new.assert_values("t", 3..=end).await;
+    };
+    assert_restores(1, 7).await;
+    old.admin.alter_mirror("m", &MirrorChange::Cutover(CutoverKind::Promotion)).await.unwrap();
+    let progress = async || old.admin.describe_mirrors(Some("m")).await.unwrap().remove(0).progress;
+    wait_until("the mirror is promoted", async || progress().await.is_some_and(|at| at.state == "promoted")).await;
+    old.write("t", 7..9).await;
+    assert_restores(2, 9).await;
 }
