@@ -261,7 +261,7 @@ impl TieringWorker {
 
     /// After a disk replacement, restarts the empty local log at the offset that follows the records in tiered storage.
     /// Apache Kafka 4.4 instead deletes all remote segments in this situation.
-    async fn restore_from_remote(&self, key: PartitionKey, partition: &Partition) -> Result<(), TieringError> {
+    async fn restore_from_remote(&self, key: PartitionKey, partition: &Arc<Partition>) -> Result<(), TieringError> {
         let is_undeleted = self.adopt_deleted_topic_segments(key, partition).await?;
         let newest = {
             let known = self.remote_logs.metadata_cache.lock();
@@ -277,7 +277,10 @@ impl TieringWorker {
         let state = self.remote_logs.read_state_at_segment_end(&newest).await.map_err(|error| error.to_string())?;
         let end = newest.segment.end_offset();
         let log_start = self.remote_logs.remote_log_start(key, end, &state.epochs);
-        partition.restore_from_remote(end, log_start, &state.epochs, &state.producers).map_err(|e| e.to_string())?;
+        let now = self.replica_manager.context.clock.wall_time();
+        partition
+            .restore_from_remote(end, log_start, &state.epochs, &state.producers, now)
+            .map_err(|e| e.to_string())?;
         match is_undeleted {
             true => {
                 tracing::info!(partition = %partition.tp, %log_start, %end, "restored the deleted topic's records")

@@ -29,6 +29,26 @@ pub struct RemoteLogEnd<'a> {
     pub producers: &'a [u8],
 }
 
+impl LockedPartitionState {
+    /// Returns the batches that abort all open transactions, with the offsets that follow the log end offset.
+    pub(super) fn abort_markers(&self, leader_epoch: LeaderEpoch, time: Timestamp) -> Vec<u8> {
+        let open = self.log.producers().iter().filter(|(_, producer)| producer.txn_first_offset.is_some());
+        let mut markers = Vec::new();
+        for ((id, producer), offset) in open.zip(self.log.log_end().0..) {
+            let end = TransactionEnd {
+                transaction: (id, producer.epoch),
+                outcome: TransactionOutcome::Abort,
+                coordinator_epoch: producer.coordinator_epoch.max(0),
+            };
+            let batch = end_batch(end, time);
+            let header = BatchHeader::parse(&batch).expect("a new marker should have a valid header");
+            markers.extend(BatchHeader { base_offset: Offset(offset), leader_epoch, ..header }.to_bytes());
+            markers.extend(&batch[BATCH_OVERHEAD..]);
+        }
+        markers
+    }
+}
+
 impl Partition {
     /// Rolls the active segment if it has records below `offset`, so that they can be uploaded.
     ///
@@ -133,20 +153,7 @@ impl Partition {
         marker_time: Timestamp,
     ) -> Result<(), ApiError> {
         let state = self.lock_for_restore(epoch)?;
-        let open = state.log.producers().iter().filter(|(_, producer)| producer.txn_first_offset.is_some());
-        let mut markers = Vec::new();
-        for ((id, producer), offset) in open.zip(state.log.log_end().0..) {
-            let end = TransactionEnd {
-                transaction: (id, producer.epoch),
-                outcome: TransactionOutcome::Abort,
-                coordinator_epoch: producer.coordinator_epoch.max(0),
-            };
-            let batch = end_batch(end, marker_time);
-            let header = BatchHeader::parse(&batch).expect("a new marker should have a valid header");
-            markers
-                .extend(BatchHeader { base_offset: Offset(offset), leader_epoch: marker_epoch, ..header }.to_bytes());
-            markers.extend(&batch[BATCH_OVERHEAD..]);
-        }
+        let markers = state.abort_markers(marker_epoch, marker_time);
         self.append_restored_locked(state, &markers, marker_time)
     }
 
@@ -192,7 +199,7 @@ impl Partition {
 
     fn append_restored_locked(
         self: &Arc<Self>,
-        mut state: MutexGuard<'_, LockedPartitionState>,
+        state: MutexGuard<'_, LockedPartitionState>,
         batches: &[u8],
         now: Timestamp,
     ) -> Result<(), ApiError> {
@@ -207,10 +214,21 @@ impl Partition {
             return Ok(());
         }
         self.dir_context.load().disk_space.claim(self.disk_writer(DiskWriter::Producer), batches.len() - skipped)?;
+        self.append_with_offsets(state, &batches[skipped..], now)
+    }
+
+    /// Appends batches that have their offsets and leader epochs to a leader's log. The caller claims the disk space.
+    pub(super) fn append_with_offsets(
+        self: &Arc<Self>,
+        mut state: MutexGuard<'_, LockedPartitionState>,
+        batches: &[u8],
+        now: Timestamp,
+    ) -> Result<(), ApiError> {
+        let (before, epoch) = (state.log.log_end(), state.replica.leader_and_epoch().1);
         self.request_isr_check(&mut state);
         // The leader's own epoch starts after the restored batches.
         state.log.remove_empty_epoch();
-        let appended = append_batches(&mut state.log, now, &batches[skipped..]);
+        let appended = append_batches(&mut state.log, now, batches);
         if let Err(AppendError::Offline(error)) = &appended {
             drop(state);
             self.dir_context.load().committer.report_failure(error);

@@ -5,6 +5,7 @@ use super::{FoundOffset, LockedPartitionState, Partition, wake_all};
 use log_dirs::DiskWriter;
 use partition_log::{DiskError, LogError, ReadError, SegmentFiles, TxnEntry};
 use remote_log::{LeaderEpochHistory, LocalLog, LocalSegment, RemoteLog, TieringPolicy};
+use std::sync::Arc;
 use types::{ApiError, LeaderEpoch, Offset, Timestamp, Uuid};
 
 impl LockedPartitionState {
@@ -216,22 +217,32 @@ impl Partition {
 
     /// On a leader whose disk was replaced, restarts the empty log at the offset that follows the records in tiered
     /// storage. Works like [`Partition::truncate_to_remote_log_end`].
+    ///
+    /// Aborts the transactions that are open at `offset`. Their markers are lost, so they would otherwise stay open, or
+    /// end with their producers' next transactions. A mirrored partition fetches the markers again instead.
     pub fn restore_from_remote(
-        &self,
+        self: &Arc<Self>,
         offset: Offset,
         log_start: Offset,
         epochs: &[u8],
         producers: &[u8],
+        now: Timestamp,
     ) -> Result<(), ApiError> {
         let mut state = self.lock();
         if !state.replica.is_leader() || !state.is_awaiting_remote_state() {
             return Ok(());
         }
-        self.dir_context.load().disk_space.claim(DiskWriter::TieredState, epochs.len() + producers.len())?;
+        // An abort marker is less than twice the size of its producer's entry in the snapshot.
+        self.dir_context.load().disk_space.claim(DiskWriter::TieredState, epochs.len() + 3 * producers.len())?;
         state.awaits_remote_state = false;
         let done = state.log.reset_from_remote(offset, log_start, epochs, producers);
         state.update_log_epoch();
-        self.finish_truncation(state, done, replication::Replica::on_truncated_fully)
+        let markers = state.abort_markers(state.replica.leader_and_epoch().1, now);
+        if done.is_err() || markers.is_empty() || state.is_mirrored {
+            return self.finish_truncation(state, done, replication::Replica::on_truncated_fully);
+        }
+        state.replica.on_truncated_fully(offset);
+        self.append_with_offsets(state, &markers, now)
     }
 }
 

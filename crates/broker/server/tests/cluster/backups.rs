@@ -446,3 +446,28 @@ async fn mirrored_and_promoted_topics_are_restored() {
     old.write("t", 7..9).await;
     assert_restores(2, 9).await;
 }
+
+#[tokio::test]
+async fn partition_that_lost_its_disk_aborts_the_transaction_at_the_end_of_its_remote_log() {
+    let store = TempDir::new("backups");
+    let mut cluster = TestCluster::start(&store, 0, 1, &[]).await;
+    cluster.create("t", TIERED, 0..3).await;
+    let producer = cluster.producer(Some("tx")).await;
+    producer.begin_transaction().unwrap();
+    send(&producer, "t", 90..92).await;
+    let abort = async {
+        let has_rolled = async || cluster.nodes.log_dir_contains_file(1, "t-0/00000000000000000005.log");
+        wait_until("the leader has rolled", has_rolled).await;
+        producer.abort().await.unwrap();
+    };
+    tokio::join!(cluster.back_up(), abort);
+    cluster.nodes.stop(1).await;
+    cluster.nodes.remove_partition_dir(1, "t-0");
+    cluster.nodes.start_node(1);
+    cluster.nodes.wait_ready().await;
+    let producer = cluster.producer(Some("tx")).await;
+    producer.begin_transaction().unwrap();
+    send(&producer, "t", 3..5).await;
+    producer.commit().await.unwrap();
+    cluster.assert_values("t", 0..5).await;
+}
