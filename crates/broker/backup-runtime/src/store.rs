@@ -136,7 +136,13 @@ impl BackupStore {
     }
 
     pub(crate) async fn read(&self, key: &str) -> Result<Vec<u8>, BackupError> {
-        Ok(self.objects.get_document(&self.full_key(key)).await?)
+        match self.objects.get_document(&self.full_key(key)).await {
+            // S3 reports a missing object as 403 unless the whole bucket may be listed.
+            Err(RemoteStorageError::Unavailable(_)) if !self.list(key).await?.contains(key) => {
+                Err(RemoteStorageError::NotFound(self.full_key(key)).into())
+            }
+            read => Ok(read?),
+        }
     }
 
     /// Writes an object with the store's encryption and upload rate limit, and reads it back.
@@ -185,4 +191,24 @@ pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
 
 fn from_json<T: DeserializeOwned>(key: &str, json: &[u8]) -> Result<T, BackupError> {
     serde_json::from_slice(json).map_err(|error| BackupError::Rejected(format!("failed to parse {key}: {error}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Arc, BackupStore, InstanceId, Ownership, OwnershipStatus, RemoteSegmentStore};
+    use remote_storage::{FaultyMemStore, StoreFaults, StoreSettings};
+    use std::path::Path;
+    use types::Uuid;
+
+    #[tokio::test]
+    async fn rejected_read_counts_as_a_missing_object_only_if_the_listing_agrees() {
+        let (objects, settings) = (FaultyMemStore::new(1), StoreSettings::for_dir(Path::new("/unused")));
+        let segments = RemoteSegmentStore::with_object_store(Arc::new(objects.clone()), settings).unwrap();
+        let store = BackupStore::new(Arc::new(segments));
+        let [former, owner, unrelated] = [1, 2, 3].map(|id| InstanceId(Uuid(id)));
+        store.write_ownership(&Ownership { owner, former: [(former, None)].into() }).await.unwrap();
+        objects.set_faults(StoreFaults { reject_percent: 100, ..StoreFaults::default() });
+        assert_eq!(store.ownership_status(unrelated, 0).await.unwrap(), OwnershipStatus::Exclusive);
+        assert!(store.ownership_status(former, 0).await.is_err());
+    }
 }
