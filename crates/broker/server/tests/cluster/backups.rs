@@ -9,7 +9,7 @@ use client::{
     Admin, CommittedOffset, ConfigResource, Isolation, MirrorChange, NewTopic, Producer, ProducerOptions,
     ProducerRecord, TransactionOptions,
 };
-use config::{Properties, TieredStorageConfig};
+use config::{Properties, RestoreSource, TieredStorageConfig};
 use metadata::MetadataVersion;
 use protocol::messages::cluster_backup_response::BackupSummary;
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
@@ -405,6 +405,8 @@ async fn backup_and_restore_requests_are_authorized() {
     assert!(admin.cluster_backup(false).await.unwrap().latest.is_some());
     assert_fails(admin.cluster_backup(true).await, denied.name());
     assert_fails(cluster.plan(None, None).await, denied.name());
+    let stops_backups = &[(RestoreSource::CONFIG_NAME, "backup:6rhYFzCBSuSLQh4KGWsYhQ@1")];
+    assert_fails(create(client, "marked", stops_backups).await, denied.name());
 }
 
 #[tokio::test]

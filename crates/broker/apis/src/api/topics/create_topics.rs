@@ -3,6 +3,7 @@
 use crate::api::forward_accepted_items;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
+use config::RestoreSource;
 use network::Reply;
 use node_context::{CREATE_TOPICS_VERSION, NodeContext};
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
@@ -15,7 +16,7 @@ use types::{ApiError, ErrorCode};
 pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: CreateTopicsRequest<'_>) -> Reply {
     let mut request = request.into_owned();
     let mut denied = Vec::new();
-    request.topics.retain(|topic| match authorize_create(caller, &topic.name) {
+    request.topics.retain(|topic| match authorize_topic(caller, topic) {
         Ok(()) => true,
         Err(error) => {
             denied.push(CreatableTopicResult {
@@ -32,6 +33,16 @@ pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: Creat
         response.topics.iter_mut().for_each(|topic| redact_configs(caller, topic));
         response.topics.extend(denied);
     })
+}
+
+fn authorize_topic(caller: &Caller, topic: &CreatableTopic<'_>) -> Result<(), ApiError> {
+    authorize_create(caller, &topic.name)?;
+    // The cluster takes no backups while any topic is marked as being restored from one.
+    let mut sources = topic.configs.iter().filter(|config| config.name == RestoreSource::CONFIG_NAME);
+    if sources.any(|source| source.value.as_deref().and_then(RestoreSource::backup_id).is_some()) {
+        caller.check(Operation::ClusterAction, Resource::CLUSTER)?;
+    }
+    Ok(())
 }
 
 /// Checks that the caller has CREATE permission on this topic or on the cluster.
