@@ -45,6 +45,17 @@ pub enum RestoreOrigin {
     Backup(Uuid),
 }
 
+impl RestoreOrigin {
+    /// Returns the upper bound for a restored topic's initial leader epoch, which leaves room for later leader changes.
+    /// The bound for a backup is above the epochs of the undeleted and mirrored topics that it may contain.
+    fn max_leader_epoch(self) -> i32 {
+        match self {
+            RestoreOrigin::DeletedTopic(_) => i32::MAX / 2,
+            RestoreOrigin::Backup(_) => 2_100_000_000,
+        }
+    }
+}
+
 /// The value of `thalweg.remote.log.restore.source`, which marks a new topic as being restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RestoreSource {
@@ -58,9 +69,6 @@ pub struct RestoreSource {
 impl RestoreSource {
     /// The name of the topic config that holds the restore source.
     pub const CONFIG_NAME: &str = "thalweg.remote.log.restore.source";
-    /// The upper bound for a restored topic's initial leader epoch. It leaves room for later leader changes to increase
-    /// the epoch.
-    const LEADER_EPOCH_MAX: i32 = i32::MAX / 2;
 
     /// Returns the ID of the deleted topic that a value of the config names, if it names one.
     #[must_use]
@@ -101,7 +109,7 @@ impl FromStr for RestoreSource {
         };
         let read = parts.and_then(|(id, epoch)| Some((origin(id).ok()?, epoch.parse::<i32>().ok()?)));
         match read {
-            Some((origin, epoch)) if (1..=RestoreSource::LEADER_EPOCH_MAX).contains(&epoch) => {
+            Some((origin, epoch)) if (1..=origin.max_leader_epoch()).contains(&epoch) => {
                 Ok(RestoreSource { origin, leader_epoch: LeaderEpoch(epoch) })
             }
             _ => Err(format!(

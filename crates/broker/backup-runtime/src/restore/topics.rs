@@ -13,12 +13,16 @@ use backup::{InstanceId, TopicBackup};
 use client::{Admin, ConfigResource, Isolation, NewTopic, TopicMetadata};
 use config::{RestoreOrigin, RestoreSource};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use types::{ErrorCode, Uuid};
 
 /// How often to try to replace an empty topic that a service or client keeps creating.
 const MAX_CREATE_ATTEMPTS: usize = 10;
 const MAX_TOPICS_PER_REQUEST: usize = 1_000;
+/// The configs that are never omitted, because the topic could lose records without them.
+const ESSENTIAL_CONFIGS: [&str; 5] =
+    ["cleanup.policy", "remote.storage.enable", "retention.bytes", "retention.ms", RestoreSource::CONFIG_NAME];
 
 /// The topics of the new cluster before this run.
 pub(super) struct TargetTopics {
@@ -99,10 +103,13 @@ impl RestorePlan {
     }
 
     /// Creates the missing topics, and returns the new topic IDs by those in the backup.
-    pub(super) async fn create_topics(&self) -> Result<BTreeMap<Uuid, Uuid>, BackupError> {
-        let created =
-            stream::iter(&self.backup.topics).map(async |topic| Ok((topic.id, self.create_topic(topic).await?)));
-        created.buffer_unordered(MAX_CONCURRENCY).try_collect().await
+    pub(super) async fn create_topics(&mut self) -> Result<BTreeMap<Uuid, Uuid>, BackupError> {
+        let warnings = RefCell::default();
+        let created = stream::iter(&self.backup.topics)
+            .map(async |topic| Ok((topic.id, self.create_topic(topic, &warnings).await?)));
+        let created = created.buffer_unordered(MAX_CONCURRENCY).try_collect().await;
+        self.warnings.extend(warnings.into_inner());
+        created
     }
 
     pub(super) async fn open_topics(&self) -> Result<(), BackupError> {
@@ -112,13 +119,21 @@ impl RestorePlan {
         Ok(opened.buffer_unordered(MAX_CONCURRENCY).try_collect().await?)
     }
 
-    async fn create_topic(&self, topic: &TopicBackup) -> Result<Uuid, BackupError> {
+    async fn create_topic(
+        &self,
+        topic: &TopicBackup,
+        warnings: &RefCell<BTreeSet<String>>,
+    ) -> Result<Uuid, BackupError> {
         let name = &topic.name;
         if let Some(existing) = self.target.topics.get(name).filter(|_| self.target.marked.contains_key(name)) {
             return Ok(existing.id);
         }
         for _ in 0..MAX_CREATE_ATTEMPTS {
-            match self.admin.create_topic(&self.new_topic(topic), false).await {
+            let mut created = self.admin.create_topic(&self.new_topic(topic), false).await;
+            if created.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::InvalidConfig)) {
+                created = self.admin.create_topic(&self.omit_invalid_configs(topic, warnings).await?, false).await;
+            }
+            match created {
                 Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {}
                 created => return Ok(created?.id),
             }
@@ -130,6 +145,28 @@ impl RestorePlan {
             }
         }
         Err(BackupError::Rejected(format!("a client keeps creating topic {name}; stop all clients")))
+    }
+
+    /// Returns the topic without the configs that this cluster rejects, such as those from an older Kafka release.
+    async fn omit_invalid_configs(
+        &self,
+        topic: &TopicBackup,
+        warnings: &RefCell<BTreeSet<String>>,
+    ) -> Result<NewTopic, BackupError> {
+        let mut valid = self.new_topic(topic);
+        valid.configs.retain(|name, _| ESSENTIAL_CONFIGS.contains(&name.as_str()));
+        for (name, value) in &topic.configs {
+            let mut extended = valid.clone();
+            extended.configs.insert(name.clone(), value.clone());
+            match self.admin.create_topic(&extended, true).await {
+                Ok(_) => valid = extended,
+                Err(error) if error.code() == Some(ErrorCode::InvalidConfig) => {
+                    warnings.borrow_mut().insert(format!("topic {}: {name} was not restored: {error}", topic.name));
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(valid)
     }
 
     fn new_topic(&self, topic: &TopicBackup) -> NewTopic {

@@ -473,3 +473,25 @@ async fn partition_that_lost_its_disk_aborts_the_transaction_at_the_end_of_its_r
     producer.commit().await.unwrap();
     cluster.assert_values("t", 0..5).await;
 }
+
+#[tokio::test]
+async fn topic_with_a_huge_leader_epoch_or_an_outdated_config_does_not_block_the_restore() {
+    const UNDELETED: Configs = &[
+        ("remote.storage.enable", "true"),
+        ("retention.ms", "-1"),
+        ("segment.jitter.ms", "7"),
+        (RestoreSource::CONFIG_NAME, "6rhYFzCBSuSLQh4KGWsYhQ@1073741823"),
+    ];
+    let store = TempDir::new("backups");
+    let old = TestCluster::start(&store, 0, 1, &[]).await;
+    old.create("t", UNDELETED, 0..3).await;
+    old.back_up().await;
+    let new = TestCluster::start(&store, 1, 1, OWN_PREFIX).await;
+    let mut plan = new.plan(Some(SOURCE_PREFIX), None).await.unwrap();
+    // Kafka 3 accepted this value, and a migrated cluster keeps it.
+    plan.backup.topics[0].configs.insert("segment.bytes".to_owned(), "100".to_owned());
+    plan.execute(&|_| {}).await.unwrap();
+    assert_warns(&plan, "topic t: segment.bytes was not restored");
+    assert_eq!(new.admin.describe_topic_config(&["t"], "segment.jitter.ms").await.unwrap()["t"], "7");
+    new.assert_values("t", 0..3).await;
+}

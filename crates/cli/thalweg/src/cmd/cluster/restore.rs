@@ -43,9 +43,12 @@ pub(super) async fn run(admin: &Admin, args: RestoreArgs, format: OutputFormat) 
         }
     };
     let mut plan = RestorePlan::new(admin.clone(), options, &progress).await?;
-    if !args.dry_run {
-        let interrupted = |error| Failure::msg(format!("{error}; run this command again to continue the restore"));
-        plan.execute(&progress).await.map_err(interrupted)?;
+    if !args.dry_run
+        && let Err(error) = plan.execute(&progress).await
+    {
+        // The next run does not repeat the warnings about topics that this one has created.
+        print_warnings(&plan);
+        return Err(Failure::msg(format!("{error}; run this command again to continue the restore")));
     }
     match format {
         OutputFormat::Json => print_json(&plan, args.dry_run),
@@ -86,7 +89,7 @@ fn print_text(plan: &RestorePlan, dry_run: bool) -> Result<(), Failure> {
         [topic.name.clone()].into_iter().chain(numbers).chain([time]).collect()
     });
     output::print_table(&["TOPIC", "PARTITION", "START", "END", "MISSING", "LAST RECORD"], &rows.collect::<Vec<_>>())?;
-    plan.warnings.iter().for_each(|warning| output::print_warning(sanitize_for_terminal(warning)));
+    print_warnings(plan);
     let backup = &plan.backup;
     let counts = [
         format_count(backup.topics.len(), "topic"),
@@ -97,4 +100,8 @@ fn print_text(plan: &RestorePlan, dry_run: bool) -> Result<(), Failure> {
     let verb = if dry_run { "would restore" } else { "restored" };
     let (id, time) = (plan.name.id, format_millis(backup.time_ms));
     output::print_line(format_args!("{verb} backup {id} of {time}: {}", counts.join(", ")))
+}
+
+fn print_warnings(plan: &RestorePlan) {
+    plan.warnings.iter().for_each(|warning| output::print_warning(sanitize_for_terminal(warning)));
 }
