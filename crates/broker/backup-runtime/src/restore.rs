@@ -79,6 +79,7 @@ impl RestorePlan {
         let mut plan = RestorePlan { name, backup, logs, warnings, admin, store, options, target, former_owners };
         plan.check_topics().await?;
         plan.check_acls().await?;
+        plan.keep_retention_defaults().await?;
         progress("checking the records in the object store");
         plan.recover_logs().await?;
         Ok(plan)

@@ -37,6 +37,20 @@ pub fn is_restore_in_progress(image: &MetadataImage) -> bool {
     configs.any(|(name, value)| name == RestoreSource::CONFIG_NAME && RestoreSource::backup_id(value).is_some())
 }
 
+/// Returns the effective values of the broker configs that determine which records a topic keeps by default.
+///
+/// # Errors
+/// Fails if `node_config` returns an invalid value.
+pub fn retention_defaults(node_config: &dyn Fn(&str) -> Option<String>) -> Result<Configs, ConfigError> {
+    let defaults = TopicConfig::resolve(node_config, &Configs::new())?;
+    let policies = defaults.is_compacted.then_some("compact").into_iter().chain(defaults.delete.then_some("delete"));
+    Ok(Configs::from([
+        ("log.cleanup.policy".to_owned(), policies.collect::<Vec<_>>().join(",")),
+        ("log.retention.bytes".to_owned(), defaults.retention_bytes.max(-1).to_string()),
+        ("log.retention.ms".to_owned(), defaults.retention_ms.max(-1).to_string()),
+    ]))
+}
+
 impl Backup {
     /// Creates a backup of the metadata in `image`, without records or group offsets. `node_config` looks up the broker
     /// configs that topics fall back to.
@@ -76,6 +90,7 @@ impl Backup {
             version: FORMAT_VERSION,
             topics,
             cluster_configs: configs_of(image, BROKER_RESOURCE_TYPE, ""),
+            retention_defaults: retention_defaults(node_config)?,
             group_configs: by_resource(GROUP_RESOURCE_TYPE),
             client_metrics: by_resource(CLIENT_METRICS_RESOURCE_TYPE),
             users: users.collect(),

@@ -36,6 +36,9 @@ pub struct Backup {
     pub groups_problem: Option<String>,
     /// The cluster-wide dynamic broker configs.
     pub cluster_configs: Configs,
+    /// The broker configs that determine which records a topic keeps by default, wherever they were set.
+    #[serde(default)]
+    pub retention_defaults: Configs,
     /// The group configs, by group ID.
     pub group_configs: BTreeMap<String, Configs>,
     /// The client metrics subscriptions (KIP-714), by name.

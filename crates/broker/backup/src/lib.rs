@@ -8,7 +8,7 @@ mod names;
 mod ownership;
 mod recovery;
 
-pub use capture::{SCHEMAS_TOPIC, is_backed_up, is_restore_in_progress};
+pub use capture::{SCHEMAS_TOPIC, is_backed_up, is_restore_in_progress, retention_defaults};
 pub use format::{
     AclBackup, Backup, Configs, Coverage, FORMAT_VERSION, GroupBackup, GroupOffset, LogCopy, PartitionBackup,
     QuotaBackup, RecordChunk, TopicBackup, UserBackup,

@@ -495,3 +495,18 @@ async fn topic_with_a_huge_leader_epoch_or_an_outdated_config_does_not_block_the
     assert_eq!(new.admin.describe_topic_config(&["t"], "segment.jitter.ms").await.unwrap()["t"], "7");
     new.assert_values("t", 0..3).await;
 }
+
+#[tokio::test]
+async fn restored_topics_keep_the_retention_from_the_old_properties_file() {
+    let store = TempDir::new("backups");
+    let mut old = TestCluster::start(&store, 0, 1, &[("log.retention.hours", "-1")]).await;
+    old.create("t", &[("remote.storage.enable", "true")], 0..3).await;
+    old.back_up().await;
+    old.nodes.kill(1).await;
+    let new = TestCluster::start(&store, 1, 1, &[]).await;
+    let plan = new.restore(None).await;
+    assert_eq!(new.admin.describe_topic_config(&["t"], "retention.ms").await.unwrap()["t"], "-1");
+    assert_warns(&plan, "log.retention.ms=-1");
+    assert_eq!(plan.warnings.len(), 1, "{:?}", plan.warnings);
+    new.assert_values("t", 0..3).await;
+}
