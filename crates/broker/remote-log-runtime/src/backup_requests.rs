@@ -13,7 +13,7 @@ use protocol::messages::restore_partition_request::RestorePartitionRequest;
 use protocol::messages::restore_partition_response::RestorePartitionResponse;
 use remote_log::SegmentState;
 use remote_log::layout::SegmentDirectory;
-use remote_storage::RemoteSegmentRef;
+use remote_storage::{RemoteSegmentRef, RemoteStorageError};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use types::{ApiError, ErrorCode, LeaderEpoch, Offset, Timestamp, Uuid};
@@ -130,12 +130,15 @@ impl RemoteLogManager {
         partition: &Partition,
         request: &RestorePartitionRequest<'_>,
     ) -> Result<(), ApiError> {
-        let storage_error = |reason: String| ApiError::new(ErrorCode::KafkaStorageError, reason);
         let mut state = None;
         if request.last_segment_id != Uuid::ZERO {
             let last = self.uploaded_segment((request.topic_id, request.partition_index), request.last_segment_id);
             let last = last.ok_or_else(metadata_not_loaded)?;
-            let read = self.read_state_at_segment_end(&last).await.map_err(|error| storage_error(error.to_string()))?;
+            let read = self.read_state_at_segment_end(&last).await.map_err(|error| {
+                let is_permanent = matches!(error, RemoteStorageError::Corrupt { .. });
+                let code = if is_permanent { ErrorCode::InvalidRecord } else { ErrorCode::KafkaStorageError };
+                ApiError::new(code, error.to_string())
+            })?;
             state = Some((last.segment.end_offset(), read));
         }
         let remote = state.as_ref().map(|(offset, read)| RemoteLogEnd {
@@ -147,7 +150,7 @@ impl RemoteLogManager {
         partition.start_restored_log(epoch, log_start, remote, || checkpoint_recovery_point(manager, partition))?;
         let flusher = &manager.log_dirs[partition.log_dir_index()].flusher;
         if log_start > Offset::ZERO && flusher.request_log_start_checkpoint().await != Ok(true) {
-            return Err(storage_error("failed to checkpoint the log start offset".to_owned()));
+            return Err(ApiError::new(ErrorCode::KafkaStorageError, "failed to checkpoint the log start offset"));
         }
         Ok(())
     }

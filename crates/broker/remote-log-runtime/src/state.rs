@@ -3,7 +3,8 @@
 
 use super::{PartitionKey, RemoteLogManager};
 use bytes::Bytes;
-use remote_log::layout::IndexKind;
+use partition_log::ProducerStates;
+use remote_log::layout::{INDEXES_SUFFIX, IndexKind, ObjectDecodeError, object_key};
 use remote_log::{LeaderEpochHistory, RemoteLog, SegmentState, TopicIdPartition};
 use remote_storage::{RemoteSegmentRef, RemoteStorageError};
 use std::sync::Arc;
@@ -25,6 +26,15 @@ impl RemoteLogManager {
     ) -> Result<RemoteLogAuxState, RemoteStorageError> {
         let epochs = self.reader.read_index(copied, IndexKind::Epochs).await?;
         let producers = self.reader.read_index(copied, IndexKind::Producers).await?;
+        // A log that is reset with malformed state would take its log directory offline.
+        if LeaderEpochHistory::from_checkpoint(&epochs).is_none() || ProducerStates::from_snapshot(&producers).is_none()
+        {
+            let key =
+                object_key(&self.store.settings().prefix, &copied.topic_partition, &copied.segment, INDEXES_SUFFIX);
+            let source =
+                ObjectDecodeError::Chunk("the leader epochs or the producer snapshot are malformed".to_owned());
+            return Err(RemoteStorageError::Corrupt { key, source });
+        }
         Ok(RemoteLogAuxState { epochs, producers })
     }
 
@@ -78,7 +88,7 @@ impl RemoteLogManager {
     /// Returns the log start offset for a replica whose records before `end` exist only in tiered storage. `epochs` is
     /// the replica's leader epoch checkpoint, which determines the remote segments that belong to its log.
     pub(super) fn remote_log_start(&self, key: PartitionKey, end: Offset, epochs: &[u8]) -> Offset {
-        let history = LeaderEpochHistory::from_checkpoint(epochs);
+        let history = LeaderEpochHistory::from_checkpoint(epochs).expect("the epochs should be validated when read");
         let known = self.metadata_cache.lock();
         let none = RemoteLog::default();
         let log = known.logs.get(&key).map_or(&none, |(_, log)| log);

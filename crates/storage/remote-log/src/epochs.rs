@@ -15,14 +15,18 @@ impl LeaderEpochHistory {
         LeaderEpochHistory(entries)
     }
 
-    /// Parses a `leader-epoch-checkpoint` file: a version, a count, and one line per epoch.
+    /// Parses a `leader-epoch-checkpoint` file: a version, a count, and one line per epoch. Returns `None` if it is
+    /// malformed.
     #[must_use]
-    pub fn from_checkpoint(text: &[u8]) -> LeaderEpochHistory {
+    pub fn from_checkpoint(text: &[u8]) -> Option<LeaderEpochHistory> {
         let entry = |line: &str| {
             let (epoch, start) = line.split_once(' ')?;
             Some((LeaderEpoch(epoch.parse().ok()?), Offset(start.trim().parse().ok()?)))
         };
-        LeaderEpochHistory(String::from_utf8_lossy(text).lines().skip(2).filter_map(entry).collect())
+        let mut lines = std::str::from_utf8(text).ok()?.lines();
+        let header = (lines.next(), lines.next().and_then(|count| count.parse().ok()));
+        let entries: Vec<_> = lines.map(entry).collect::<Option<_>>()?;
+        (text.is_empty() || header == (Some("0"), Some(entries.len()))).then_some(LeaderEpochHistory(entries))
     }
 
     /// Returns all entries.

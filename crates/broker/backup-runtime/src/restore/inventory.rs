@@ -89,12 +89,35 @@ impl RestorePlan {
             }
             stored.extend(self.read_directory(&directory, damage).await?);
         }
-        let candidates = partition.candidate_segments(stored);
-        let Some(latest) = candidates.latest_segment() else { return Ok(partition.recover_nothing()) };
-        let latest = RemoteSegmentRef { topic_partition: Arc::new(tp.clone()), segment: Arc::new(latest.clone()) };
+        self.recover_latest(tp, partition, stored, damage).await
+    }
+
+    /// Recovers the log that ends with the latest of the `stored` segments whose leader epochs are intact.
+    async fn recover_latest(
+        &self,
+        tp: &TopicIdPartition,
+        partition: &PartitionBackup,
+        mut stored: Vec<RemoteSegment>,
+        damage: &mut Vec<String>,
+    ) -> Result<RecoveredLog, BackupError> {
         let reader = RemoteSegmentReader::new(Arc::clone(&self.store.objects));
-        let epochs = reader.read_index(&latest, IndexKind::Epochs).await?;
-        Ok(partition.recover_segments(&candidates, &LeaderEpochHistory::from_checkpoint(&epochs)))
+        loop {
+            let candidates = partition.candidate_segments(stored.clone());
+            let Some(latest) = candidates.latest_segment() else { return Ok(partition.recover_nothing()) };
+            let source = RemoteSegmentRef { topic_partition: Arc::new(tp.clone()), segment: Arc::new(latest.clone()) };
+            let history = LeaderEpochHistory::from_checkpoint(&reader.read_index(&source, IndexKind::Epochs).await?);
+            let Some(history) = history.filter(|history| history.matches_segment(latest)) else {
+                damage.push(format!("the leader epochs of the segment at offset {} are corrupt", latest.first_offset));
+                stored.retain(|segment| segment.id != latest.id);
+                continue;
+            };
+            let log = partition.recover_segments(&candidates, &history);
+            let ends = candidates.segments().filter(|one| history.matches_segment(one)).map(|one| one.end_offset().0);
+            if let Some(gap) = ends.filter(|end| *end < log.start).max() {
+                damage.push(format!("no segment has offset {gap}, so the segments before it are not restored"));
+            }
+            return Ok(log);
+        }
     }
 
     /// Returns the segments in a directory that have all three objects.

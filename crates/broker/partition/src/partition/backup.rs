@@ -9,7 +9,7 @@ use super::{CommitQueueStatus, LockedPartitionState, Partition, offline_error, w
 use coordinator_core::{TransactionEnd, TransactionOutcome};
 use log_dirs::DiskWriter;
 use parking_lot::MutexGuard;
-use partition_log::{AppendError, ProducerStates};
+use partition_log::AppendError;
 use protocol::messages::restore_partition_response::RestorePartitionResponse;
 use record::{BATCH_OVERHEAD, BatchHeader, Batches};
 use std::sync::Arc;
@@ -87,8 +87,7 @@ impl Partition {
     /// start offset checkpoint. `checkpoint_recovery_point` must write that checkpoint of the log directory.
     ///
     /// # Errors
-    /// Fails if this node does not lead the partition in `epoch`, the topic is not being restored, `remote` is invalid,
-    /// or the disk fails.
+    /// Fails if this node does not lead the partition in `epoch`, the topic is not being restored, or the disk fails.
     pub fn start_restored_log(
         &self,
         epoch: LeaderEpoch,
@@ -96,10 +95,6 @@ impl Partition {
         remote: Option<RemoteLogEnd<'_>>,
         checkpoint_recovery_point: impl FnOnce() -> Result<(), ApiError>,
     ) -> Result<(), ApiError> {
-        if remote.is_some_and(|remote| ProducerStates::from_snapshot(remote.producers).is_none()) {
-            let reason = "the producer snapshot of the last remote segment is corrupt";
-            return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
-        }
         let end = remote.map_or(log_start, |remote| remote.offset);
         let needs_reset = |state: &LockedPartitionState| {
             // A reset writes the leader epochs last, so they are missing if a crash interrupted it.

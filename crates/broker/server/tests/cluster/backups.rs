@@ -510,3 +510,27 @@ async fn restored_topics_keep_the_retention_from_the_old_properties_file() {
     assert_eq!(plan.warnings.len(), 1, "{:?}", plan.warnings);
     new.assert_values("t", 0..3).await;
 }
+
+#[tokio::test]
+async fn damaged_segments_are_reported_and_take_no_log_directory_offline() {
+    let store = TempDir::new("backups");
+    let old = TestCluster::start(&store, 0, 1, &[]).await;
+    old.create("t", TIERED, 0..0).await;
+    for round in 0..4 {
+        old.write("t", round..round + 1).await;
+        old.back_up().await;
+    }
+    let indexes = objects(&store, ".indexes");
+    std::fs::remove_file(&indexes[1]).unwrap();
+    let new = TestCluster::start(&store, 1, 1, OWN_PREFIX).await;
+    let mut plan = new.plan(Some(SOURCE_PREFIX), None).await.unwrap();
+    // The leader epochs are the last index of a segment without aborted transactions.
+    let bytes = std::fs::read(&indexes[3]).unwrap();
+    std::fs::write(&indexes[3], [bytes.strip_suffix(b"1\n0 0\n").unwrap(), b"9\n0 0\n"].concat()).unwrap();
+    assert_fails(plan.execute(&|_| {}).await, ".indexes");
+    let plan = new.restore(Some(SOURCE_PREFIX)).await;
+    assert_warns(&plan, "the segment at offset 3 are corrupt");
+    assert_warns(&plan, "no segment has offset 1");
+    new.write("t", 10..11).await;
+    new.assert_values("t", [2, 10]).await;
+}
