@@ -44,6 +44,8 @@ struct PartitionTask<'a> {
     delete_retention_ms: i64,
     /// The size of the leader's local log, once the leader has described the partition.
     local_bytes: Option<u64>,
+    /// Whether the log has lost records that the previous backup has.
+    has_lost_records: bool,
     backup: &'a mut PartitionBackup,
 }
 
@@ -58,19 +60,25 @@ impl BackupJob<'_> {
         let name =
             BackupName { instance, sequence: names.last().map_or(1, |last| last.sequence.saturating_add(1)), id };
         // The new backup replaces a damaged one, so the skipped backups need no report.
-        let previous = self.store.read_latest(&names, &mut Vec::new()).await?;
-        backup.inherit(previous.map(|(_, backup)| backup), &self.store.list(&backup::records_dir(instance)).await?);
+        let (previous_name, previous) = self.store.read_latest(&names, &mut Vec::new()).await?.unzip();
+        backup.inherit(previous, &self.store.list(&backup::records_dir(instance)).await?);
         self.read_groups(&mut backup).await;
         // Compacted topics come first, because some hold the progress of what is written to other topics. The schemas
         // come last, so that they include the schema of every record.
         let (schemas, others): (Vec<_>, Vec<_>) =
             tasks(&mut backup.topics).partition(|task| task.topic == SCHEMAS_TOPIC);
         let (copied, others): (Vec<_>, Vec<_>) = others.into_iter().partition(|task| task.coverage == Coverage::Copied);
+        let mut truncated = None;
         for mut stage in [copied, others, schemas] {
             self.prepare_partitions(&mut stage).await;
             self.copy_logs(name, &mut stage).await;
+            let lost = stage.iter().find(|task| task.has_lost_records);
+            truncated = truncated.or(lost.map(|task| format!("{}-{}", task.topic, task.index)));
             let complete = stage.into_iter().filter(|task| task.backup.problem.is_none());
             complete.for_each(|task| task.backup.complete_at_ms = self.time_ms);
+        }
+        if let Some((partition, previous)) = truncated.zip(previous_name) {
+            backup.add_loss(partition, previous.id);
         }
         // Logs are read by name, so a topic that was deleted meanwhile may have the records of its successor.
         let image = (self.image)();
@@ -112,6 +120,7 @@ fn tasks(topics: &mut [TopicBackup]) -> impl Iterator<Item = PartitionTask<'_>> 
             coverage,
             delete_retention_ms,
             local_bytes: None,
+            has_lost_records: false,
             backup,
         })
     })

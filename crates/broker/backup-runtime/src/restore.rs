@@ -9,7 +9,7 @@ mod topics;
 use crate::error::BackupError;
 use crate::metadata_topic::create_metadata_topic;
 use crate::store::BackupStore;
-use backup::{Backup, BackupName, Heartbeat, InstanceId, Ownership, RecoveredLog};
+use backup::{Backup, BackupName, DataLoss, Heartbeat, InstanceId, Ownership, RecoveredLog};
 use client::Admin;
 use config::TieredStorageConfig;
 use protocol::messages::restore_metadata_request::RestoreMetadataRequest;
@@ -75,6 +75,9 @@ impl RestorePlan {
             None => source::stopped_owners(&store, name.instance, target.instance, options.time_ms, progress).await?,
         };
         warnings.extend(backup.problems().into_iter().map(|problem| format!("the backup is incomplete: {problem}")));
+        warnings.extend(backup.losses.iter().map(|DataLoss { partition, backup_id, .. }| {
+            format!("the old cluster had lost records, including some of {partition}; --backup={backup_id} has them")
+        }));
         let logs = BTreeMap::new();
         let mut plan = RestorePlan { name, backup, logs, warnings, admin, store, options, target, former_owners };
         plan.check_topics().await?;

@@ -2,7 +2,7 @@
 
 use crate::error::BackupError;
 use backup::{
-    Backup, BackupName, CLUSTERS_DIR, FORMAT_VERSION, Heartbeat, InstanceId, Ownership, OwnershipStatus,
+    Backup, BackupName, CLUSTERS_DIR, DataLoss, FORMAT_VERSION, Heartbeat, InstanceId, Ownership, OwnershipStatus,
     RETAINED_BACKUPS, cluster_dir, records_dir,
 };
 use remote_storage::{DataKey, RemoteSegmentStore, RemoteStorageError};
@@ -53,16 +53,19 @@ impl BackupStore {
         Ok(None)
     }
 
-    /// Deletes the backups before a cluster's newest [`RETAINED_BACKUPS`], and the chunks that only they use.
+    /// Deletes the backups before a cluster's newest [`RETAINED_BACKUPS`], and the chunks that only they use. Keeps
+    /// the backups that have the records of `losses`.
     ///
     /// # Errors
     /// Fails on an object store error.
-    pub async fn delete_old_backups(&self, instance: InstanceId) -> Result<(), BackupError> {
+    pub async fn delete_old_backups(&self, instance: InstanceId, losses: &[DataLoss]) -> Result<(), BackupError> {
         let names = self.list_backups(Some(instance)).await?;
         let (old, retained) = names.split_at(names.len().saturating_sub(RETAINED_BACKUPS));
         let Some(oldest) = retained.first() else { return Ok(()) };
         let mut used = BTreeSet::new();
-        for name in retained {
+        let (before_losses, old): (Vec<&BackupName>, Vec<_>) =
+            old.iter().partition(|name| losses.iter().any(|loss| loss.backup_id == name.id));
+        for name in retained.iter().chain(before_losses) {
             match self.read_backup(*name).await {
                 // A damaged backup cannot be restored, so it needs no chunks.
                 Err(error) if error.is_damage() => {}

@@ -1,7 +1,7 @@
 //! Decides what a new backup contains, and reports what it lacks.
 
 use crate::format::{
-    AclBackup, Backup, Configs, Coverage, FORMAT_VERSION, LogCopy, PartitionBackup, QuotaBackup, RecordChunk,
+    AclBackup, Backup, Configs, Coverage, DataLoss, FORMAT_VERSION, LogCopy, PartitionBackup, QuotaBackup, RecordChunk,
     TopicBackup, UserBackup,
 };
 use config::{RestoreSource, TopicConfig};
@@ -20,6 +20,9 @@ const GROUP_RESOURCE_TYPE: i8 = 32;
 const MAX_INCREMENTAL_CHUNKS: usize = 500;
 /// The bytes by which the increments may exceed the full copy, so that small logs are not copied again and again.
 const INCREMENT_ALLOWANCE_BYTES: u64 = 16 << 20;
+/// How long the last backup before a loss of records is retained, and the maximum number of such backups.
+const LOSS_RETENTION_MS: u64 = 7 * 86_400_000;
+const MAX_LOSSES: usize = 10;
 
 /// Returns whether backups include a topic. They omit the topics whose records only make sense in their own cluster.
 #[must_use]
@@ -105,7 +108,9 @@ impl Backup {
     /// its earlier state. Drops each log copy that has a chunk whose key is not in `stored_chunks`.
     pub fn inherit(&mut self, previous: Option<Backup>, stored_chunks: &BTreeSet<String>) {
         let none = || Backup { time_ms: self.time_ms, groups_complete_at_ms: self.time_ms, ..Backup::default() };
-        let Backup { time_ms, topics, groups, groups_complete_at_ms, .. } = previous.unwrap_or_else(none);
+        let Backup { time_ms, topics, groups, groups_complete_at_ms, losses, .. } = previous.unwrap_or_else(none);
+        self.losses = losses;
+        self.losses.retain(|loss| self.time_ms.abs_diff(loss.time_ms) < LOSS_RETENTION_MS);
         (self.groups, self.groups_complete_at_ms) = (groups, groups_complete_at_ms);
         let mut earlier: BTreeMap<Uuid, TopicBackup> = topics.into_iter().map(|topic| (topic.id, topic)).collect();
         for topic in &mut self.topics {
@@ -119,6 +124,12 @@ impl Backup {
                 }
             }
         }
+    }
+
+    /// Records that `partition` has lost records that the backup `backup_id` has.
+    pub fn add_loss(&mut self, partition: String, backup_id: Uuid) {
+        self.losses.push(DataLoss { time_ms: self.time_ms, partition, backup_id });
+        self.losses.truncate(MAX_LOSSES);
     }
 
     /// Returns the time (ms) before which all group offsets and all records are backed up, except for the topics that

@@ -51,6 +51,21 @@ pub struct Backup {
     pub quotas: Vec<QuotaBackup>,
     /// The first unallocated producer ID.
     pub next_producer_id: i64,
+    /// The recent losses of records that had been backed up, oldest first.
+    #[serde(default)]
+    pub losses: Vec<DataLoss>,
+}
+
+/// A loss of backed-up records in a cluster that kept running, as when every replica of a partition loses its disk.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct DataLoss {
+    /// The start of the backup that noticed the loss.
+    pub time_ms: i64,
+    /// The name of one of the affected partitions.
+    pub partition: String,
+    /// The ID of the last backup that has the records. That backup is retained for as long as the loss is listed.
+    #[serde(with = "uuid_text")]
+    pub backup_id: Uuid,
 }
 
 /// How a topic's records are backed up.
@@ -111,7 +126,9 @@ pub struct PartitionBackup {
 }
 
 impl PartitionBackup {
-    pub(crate) fn epoch_history(&self) -> LeaderEpochHistory {
+    /// Returns the leader epochs as a history.
+    #[must_use]
+    pub fn epoch_history(&self) -> LeaderEpochHistory {
         LeaderEpochHistory::new(self.epochs.iter().map(|(epoch, at)| (LeaderEpoch(*epoch), Offset(*at))).collect())
     }
 }

@@ -35,6 +35,14 @@ impl RecoveredLog {
 }
 
 impl PartitionBackup {
+    /// Returns the offset from which the log has lost records of this backup, given its later leader epochs with their
+    /// start offsets.
+    pub fn truncation_offset(&self, later: impl IntoIterator<Item = (i32, i64)>) -> Option<i64> {
+        let (last_known, _) = self.epochs.last()?;
+        let (_, start) = later.into_iter().find(|(epoch, _)| epoch > last_known)?;
+        (start < self.high_watermark).then_some(start)
+    }
+
     /// Returns the `stored` segments that can belong to this log. A segment that contradicts the backup's leader epochs
     /// came from a deposed leader or another cluster, unless it is newer than the backup.
     #[must_use]

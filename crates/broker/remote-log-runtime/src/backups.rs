@@ -4,7 +4,7 @@
 use super::RemoteLogManager;
 use crate::error::TieringError;
 use crate::leader_tasks::{LocalClusterAccess, client_options};
-use backup::{Backup, BackupName, Heartbeat, InstanceId};
+use backup::{Backup, BackupName, DataLoss, Heartbeat, InstanceId};
 use backup_runtime::{BackupError, BackupJob, BackupStore, create_metadata_topic};
 use client::{Admin, Client};
 use node_context::{DynamicConfig, NodeContext, broker_config};
@@ -173,8 +173,11 @@ impl Coordinator {
             bytes_per_second: config.remote_copy_bytes_per_second(),
         };
         let (name, backup) = job.run(instance, id).await?;
-        let summary = summarize(name, &backup);
+        let (summary, losses) = (summarize(name, &backup), backup.losses.clone());
         drop(backup);
+        for DataLoss { partition, backup_id, .. } in &losses {
+            tracing::warn!(%partition, %backup_id, "a partition has lost records; retaining the last backup that has them");
+        }
         let (topics, excluded_topics) = (summary.topic_count, summary.excluded_topics.len());
         match summary.problems.first() {
             None => tracing::info!(%id, topics, excluded_topics, "backed up the cluster"),
@@ -182,7 +185,7 @@ impl Coordinator {
                 tracing::warn!(%id, %problem, "cluster backup is incomplete; run `thalweg cluster backup`")
             }
         }
-        if let Err(reason) = self.store.delete_old_backups(instance).await {
+        if let Err(reason) = self.store.delete_old_backups(instance, &losses).await {
             context.metrics.tiered_storage.upload_or_delete_failures.add(1);
             tracing::warn!(%reason, "failed to delete old cluster backups; retrying after the next backup");
         }

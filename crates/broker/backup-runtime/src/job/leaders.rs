@@ -77,12 +77,15 @@ impl BackupJob<'_> {
 
 impl PartitionTask<'_> {
     fn update(&mut self, log: PreparedPartition<'_>) {
+        let epochs = log.epochs.iter().map(|entry| (entry.leader_epoch, entry.start_offset));
+        let has_records = matches!(self.coverage, Coverage::Tiered | Coverage::TieredWithDelay | Coverage::Copied);
+        self.has_lost_records |= has_records && self.backup.truncation_offset(epochs.clone()).is_some();
         // The first response fixes the target, or the backup of a busy partition would never finish.
         let target = self.local_bytes.map_or(i64::MAX, |_| self.backup.high_watermark);
         let target = target.min(log.high_watermark).max(log.log_start_offset);
         self.local_bytes = Some(log.local_bytes.unsigned_abs());
         (self.backup.log_start, self.backup.high_watermark) = (log.log_start_offset, target);
-        self.backup.epochs = log.epochs.iter().map(|entry| (entry.leader_epoch, entry.start_offset)).collect();
+        self.backup.epochs = epochs.collect();
         let directories = log.directories.into_iter().map(|directory| SegmentDirectory {
             prefix: directory.prefix.map(Into::into),
             path: directory.path.into(),

@@ -89,7 +89,19 @@ impl RestorePlan {
             }
             stored.extend(self.read_directory(&directory, damage).await?);
         }
-        self.recover_latest(tp, partition, stored, damage).await
+        let newest = self.recover_latest(tp, partition, stored.clone(), damage).await?;
+        let epochs = newest.segments.iter().flat_map(|segment| &segment.epochs).map(|(epoch, at)| (epoch.0, at.0));
+        let Some(truncated_at) = partition.truncation_offset(epochs) else { return Ok(newest) };
+        // Restore the version of the log that has more of the backup's records.
+        let history = partition.epoch_history();
+        stored.retain(|segment| history.matches_segment(segment));
+        let original = self.recover_latest(tp, partition, stored, damage).await?;
+        let unchanged = RecoveredLog { start: newest.start, end: truncated_at, ..RecoveredLog::default() };
+        let is_intact = partition.missing_offsets(&original) < partition.missing_offsets(&unchanged);
+        let (log, which) = if is_intact { (original, "original") } else { (newest, "newer") };
+        damage
+            .push(format!("it was truncated to offset {truncated_at} after the backup; restoring the {which} records"));
+        Ok(log)
     }
 
     /// Recovers the log that ends with the latest of the `stored` segments whose leader epochs are intact.

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use test_util::TempDir;
-use types::{ErrorCode, ProducerId};
+use types::{ErrorCode, ProducerId, Uuid};
 
 type Configs = &'static [(&'static str, &'static str)];
 
@@ -35,6 +35,8 @@ struct TestCluster {
     nodes: Cluster,
     admin: Admin,
     tiering: TieredStorageConfig,
+    /// The backup that this cluster restores, or `None` for the latest.
+    backup_id: Option<Uuid>,
 }
 
 impl TestCluster {
@@ -55,7 +57,7 @@ impl TestCluster {
         let admin = Admin::new(connect_client(&nodes).await);
         let broker_count = async || admin.client().refresh_all().await.expect("Metadata should succeed").brokers.len();
         wait_until("all brokers are known", async || broker_count().await == node_count as usize).await;
-        TestCluster { nodes, admin, tiering }
+        TestCluster { nodes, admin, tiering, backup_id: None }
     }
 
     async fn create(&self, topic: &str, configs: Configs, values: Range<u32>) {
@@ -98,7 +100,7 @@ impl TestCluster {
     async fn plan(&self, from_prefix: Option<&str>, time_ms: Option<i64>) -> Result<RestorePlan, BackupError> {
         let time_ms = time_ms.unwrap_or(thalweg_server::NodeEnvironment::real().clock.wall_time().0 + 900_000);
         let from_prefix = from_prefix.map(str::to_owned);
-        let options = RestoreOptions { tiering: self.tiering.clone(), from_prefix, backup_id: None, time_ms };
+        let options = RestoreOptions { tiering: self.tiering.clone(), from_prefix, backup_id: self.backup_id, time_ms };
         RestorePlan::new(self.admin.clone(), options, &|_| {}).await
     }
 
@@ -533,4 +535,33 @@ async fn damaged_segments_are_reported_and_take_no_log_directory_offline() {
     assert_warns(&plan, "no segment has offset 1");
     new.write("t", 10..11).await;
     new.assert_values("t", [2, 10]).await;
+}
+
+#[tokio::test]
+async fn cluster_that_lost_its_logs_but_not_its_metadata_keeps_its_last_good_backup() {
+    let store = TempDir::new("backups");
+    let mut old = TestCluster::start(&store, 0, 1, &[]).await;
+    old.create("t", TIERED, 0..5).await;
+    old.create("c", COMPACTED, 0..5).await;
+    let good = old.back_up().await.backup_id;
+    old.nodes.stop(1).await;
+    ["t-0", "c-0"].into_iter().for_each(|partition| old.nodes.remove_partition_dir(1, partition));
+    (0..3).for_each(|index| old.nodes.remove_partition_dir(1, &format!("__remote_log_metadata-{index}")));
+    old.nodes.start_node(1);
+    old.nodes.wait_ready().await;
+    old.write("t", 90..99).await;
+    for _ in 0..4 {
+        old.back_up().await;
+    }
+    assert_eq!(objects(&store, ".backup").len(), 4);
+
+    let mut new = TestCluster::start(&store, 1, 1, OWN_PREFIX).await;
+    assert_warns(&new.plan(Some(SOURCE_PREFIX), None).await.unwrap(), &format!("--backup={good}"));
+    new.backup_id = Some(good);
+    assert_warns(&new.restore(Some(SOURCE_PREFIX)).await, "truncated to offset 0");
+    new.assert_values("t", 0..5).await;
+    new.assert_values("c", 0..5).await;
+    old.nodes.advance_minutes(8 * 24 * 60);
+    old.back_up().await;
+    assert_eq!(objects(&store, ".backup").len(), 3);
 }
