@@ -19,6 +19,11 @@ pub enum BackupError {
 }
 
 impl BackupError {
+    /// Returns whether an object is encrypted with a key pair that is not configured.
+    pub(crate) fn lacks_key_pair(&self) -> bool {
+        matches!(self, BackupError::Store(RemoteStorageError::Corrupt { source: ObjectDecodeError::Encrypted(_), .. }))
+    }
+
     /// Returns whether an object is missing or corrupt. An unreachable store or a missing key pair is not damage, and
     /// must never make a restore settle for less data.
     pub(crate) fn is_damage(&self) -> bool {

@@ -59,8 +59,11 @@ impl BackupJob<'_> {
         let names = self.store.list_backups(Some(instance)).await?;
         let name =
             BackupName { instance, sequence: names.last().map_or(1, |last| last.sequence.saturating_add(1)), id };
-        // The new backup replaces a damaged one, so the skipped backups need no report.
-        let (previous_name, previous) = self.store.read_latest(&names, &mut Vec::new()).await?.unzip();
+        // The new backup replaces an unreadable one, so the skipped backups need no report.
+        let (previous_name, previous) = match self.store.read_latest(&names, &mut Vec::new()).await {
+            Err(error) if error.lacks_key_pair() => (None, None),
+            read => read?.unzip(),
+        };
         backup.inherit(previous, &self.store.list(&backup::records_dir(instance)).await?);
         self.read_groups(&mut backup).await;
         // Compacted topics come first, because some hold the progress of what is written to other topics. The schemas

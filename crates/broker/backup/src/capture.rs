@@ -20,6 +20,9 @@ const GROUP_RESOURCE_TYPE: i8 = 32;
 const MAX_INCREMENTAL_CHUNKS: usize = 500;
 /// The bytes by which the increments may exceed the full copy, so that small logs are not copied again and again.
 const INCREMENT_ALLOWANCE_BYTES: u64 = 16 << 20;
+/// The age at which even an unchanged log is copied again, so that neither a damaged chunk nor a record that compaction
+/// has removed stays in the backups forever.
+const MAX_COPY_AGE_MS: i64 = 7 * 86_400_000;
 /// How long the last backup before a loss of records is retained, and the maximum number of such backups.
 const LOSS_RETENTION_MS: u64 = 7 * 86_400_000;
 const MAX_LOSSES: usize = 10;
@@ -187,12 +190,13 @@ impl PartitionBackup {
             && self.epoch_history().epoch_for_offset(Offset(last.end_offset - 1)) == Some(LeaderEpoch(last.last_epoch));
         let (full, increments) = self.copy.chunks.split_at_checked(self.copy.full_copy_chunks)?;
         let is_unchanged = increments.is_empty() && last.end_offset == self.high_watermark;
+        let age_ms = now_ms.saturating_sub(self.copy.started_at_ms);
         // After this time, compaction may have removed a tombstone that the copy has not seen.
-        let is_recent = now_ms.saturating_sub(self.copy.started_at_ms) < delete_retention_ms;
+        let is_recent = age_ms < delete_retention_ms;
         let bytes = |chunks: &[RecordChunk]| chunks.iter().map(|chunk| chunk.bytes).sum::<u64>();
         let is_small =
             increments.len() < MAX_INCREMENTAL_CHUNKS && bytes(increments) <= bytes(full) + INCREMENT_ALLOWANCE_BYTES;
-        (is_prefix && (is_unchanged || (is_recent && is_small))).then_some(last.end_offset)
+        (is_prefix && age_ms < MAX_COPY_AGE_MS && (is_unchanged || (is_recent && is_small))).then_some(last.end_offset)
     }
 }
 

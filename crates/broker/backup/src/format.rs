@@ -138,6 +138,8 @@ impl PartitionBackup {
 pub struct LogCopy {
     /// When the full copy started.
     pub started_at_ms: i64,
+    /// The ID of the key pair that encrypts the chunks.
+    pub key_pair: Option<String>,
     /// The number of chunks of the full copy.
     pub full_copy_chunks: usize,
     /// All chunks, in offset order.

@@ -75,7 +75,7 @@ fn copied(offsets: Range<i64>, epochs: Epochs<'_>, chunks: &[(i64, u64)]) -> Par
         end_offset,
         ..RecordChunk::default()
     };
-    let copy = LogCopy { started_at_ms: 0, full_copy_chunks: 1, chunks: chunks.iter().map(chunk).collect() };
+    let copy = LogCopy { full_copy_chunks: 1, chunks: chunks.iter().map(chunk).collect(), ..LogCopy::default() };
     PartitionBackup { copy, ..partition(offsets, epochs) }
 }
 
@@ -85,6 +85,7 @@ fn log_copy_is_continued_only_while_it_is_a_recent_and_small_prefix_of_the_log()
     assert_eq!(resume(0..20, &[(0, 0), (1, 10)], &[(10, 1)], 99), Some(10));
     assert_eq!(resume(0..20, &[(0, 0)], &[(10, 1)], 100), None, "a tombstone may be gone");
     assert_eq!(resume(0..10, &[(0, 0)], &[(10, 1)], 100), Some(10), "nothing has changed");
+    assert_eq!(resume(0..10, &[(0, 0)], &[(10, 1)], 7 * 86_400_000), None, "the copy is too old");
     assert_eq!(resume(0..20, &[(0, 0), (1, 9)], &[(10, 1)], 0), None, "the log has diverged");
     assert_eq!(resume(0..9, &[(0, 0)], &[(10, 1)], 0), None, "the log was truncated");
     assert_eq!(resume(10..20, &[(0, 0)], &[(10, 1)], 0), None, "the copied records have expired");

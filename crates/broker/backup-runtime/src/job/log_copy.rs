@@ -27,9 +27,11 @@ impl BackupJob<'_> {
 
     async fn copy_log(&self, name: BackupName, task: &PartitionTask<'_>) -> Result<LogCopy, BackupError> {
         self.check_size(task, task.local_bytes.unwrap_or(0))?;
-        let Some(from) = task.backup.copy_resume_offset(self.time_ms, task.delete_retention_ms) else {
+        let key_pair = self.store.objects.settings().encryption.as_ref().and_then(|keys| keys.active.clone());
+        let from = task.backup.copy_resume_offset(self.time_ms, task.delete_retention_ms);
+        let Some(from) = from.filter(|_| task.backup.copy.key_pair == key_pair) else {
             let chunks = self.copy_from(name, task, task.backup.log_start).await?;
-            return Ok(LogCopy { started_at_ms: self.time_ms, full_copy_chunks: chunks.len(), chunks });
+            return Ok(LogCopy { started_at_ms: self.time_ms, key_pair, full_copy_chunks: chunks.len(), chunks });
         };
         let mut copy = task.backup.copy.clone();
         copy.chunks.extend(self.copy_from(name, task, from).await?);

@@ -19,9 +19,17 @@ pub(super) async fn select_backup(
 ) -> Result<(BackupName, Backup), BackupError> {
     let mut names = store.list_backups(None).await?;
     names.retain(|name| Some(name.instance) != target && id.is_none_or(|id| name.id == id));
-    let mut latest = Vec::new();
+    let (mut latest, mut unreadable) = (Vec::new(), BTreeMap::new());
     for of_cluster in names.chunk_by(|a, b| a.instance == b.instance) {
-        latest.extend(store.read_latest(of_cluster, warnings).await?);
+        match store.read_latest(of_cluster, warnings).await {
+            Ok(read) => latest.extend(read),
+            Err(error) => drop(unreadable.insert(of_cluster[0].instance, error)),
+        }
+    }
+    // The backups of a replaced cluster remain in the store, and may need a key pair that was retired long ago.
+    unreadable.retain(|instance, _| !latest.iter().any(|(_, backup)| backup.predecessors.contains(instance)));
+    if let Some((_, error)) = unreadable.pop_first() {
+        return Err(error);
     }
     let location = format!("{}/{}", store.objects.location(), store.prefix());
     let (summary, details) = match <[_; 1]>::try_from(backup::current_backups(latest)) {

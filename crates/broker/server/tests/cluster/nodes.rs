@@ -178,6 +178,11 @@ impl Cluster {
         self.configs.extend(configs);
     }
 
+    /// Removes the configs whose names start with `prefix`, for nodes started from now on.
+    pub(crate) fn remove_configs(&mut self, prefix: &str) {
+        self.configs.retain(|(name, _)| !name.starts_with(prefix));
+    }
+
     /// Gives the nodes other random seeds, so that clusters with different `number`s generate different IDs.
     pub(crate) fn vary_seeds(&mut self, number: u64) {
         self.members.iter_mut().for_each(|member| member.start_count += number * 100);
