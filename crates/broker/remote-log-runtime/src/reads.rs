@@ -6,6 +6,7 @@ use node_context::DynamicConfig;
 use partition::ReplicaManager;
 use partition::partition::{FoundOffset, Isolation, Partition};
 use partition_log::TxnEntry;
+use remote_log::{RemoteLog, RemoteSegment};
 use remote_storage::{RemoteRecords, RemoteSegmentRef, RemoteStorageError};
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -175,8 +176,17 @@ impl RemoteLogManager {
         waited.map_err(|_| busy_error("the partition's remote log metadata has not been loaded yet"))
     }
 
-    /// Returns the remote segment that contains `offset`, followed by all later remote segments. The later ones are
-    /// needed because they may contain the markers of transactions that start in the first.
+    fn find_segment(
+        &self,
+        key: PartitionKey,
+        find: impl FnOnce(&RemoteLog) -> Option<&RemoteSegment>,
+    ) -> Option<RemoteSegmentRef> {
+        let known = self.metadata_cache.lock();
+        let (tp, log) = known.logs.get(&key)?;
+        Some(RemoteSegmentRef { topic_partition: Arc::clone(tp), segment: Arc::new(find(log)?.clone()) })
+    }
+
+    /// Returns the remote segment that contains `offset`, followed by all later remote segments.
     fn segments_from(&self, key: PartitionKey, partition: &Partition, offset: Offset) -> Vec<RemoteSegmentRef> {
         let (epochs, _) = partition.epoch_history();
         let known = self.metadata_cache.lock();
@@ -190,38 +200,39 @@ impl RemoteLogManager {
     async fn read_records(&self, key: PartitionKey, request: RemoteReadRequest) -> Result<TieredRecords, ApiError> {
         let RemoteReadRequest { partition, offset, bytes_max, min_one_batch, isolation } = request;
         self.wait_for_metadata(key).await?;
-        let copies = self.segments_from(key, &partition, offset);
-        let first = copies.first().ok_or_else(|| missing_segment_error(offset))?;
-        let records = self.reader.read(first, offset, bytes_max, min_one_batch).await;
+        let (epochs, _) = partition.epoch_history();
+        let source = self.find_segment(key, |log| log.find_segment_for_offset(offset, &epochs));
+        let source = source.ok_or_else(|| missing_segment_error(offset))?;
+        let records = self.reader.read(&source, offset, bytes_max, min_one_batch).await;
         let records = records.map_err(|error| storage_error(&error))?;
         let aborted = match isolation {
-            Isolation::ReadCommitted => Some(self.read_aborted_transactions(&partition, &copies, offset).await?),
+            Isolation::ReadCommitted => {
+                Some(self.read_aborted_transactions(key, &partition, offset, source.segment.end_offset()).await?)
+            }
             Isolation::ReadUncommitted | Isolation::LogEnd => None,
         };
         Ok(TieredRecords { records, aborted })
     }
 
-    /// Returns the aborted transactions that overlap the first segment in `copies`, from `offset` onward.
+    /// Returns the aborted transactions that overlap the offsets from `offset` to `upper`.
     ///
     /// An aborted transaction is listed in the index of the segment that contains its abort marker. That may be a later
     /// remote segment or a segment that exists only locally.
     async fn read_aborted_transactions(
         &self,
+        key: PartitionKey,
         partition: &Partition,
-        copies: &[RemoteSegmentRef],
         offset: Offset,
+        upper: Offset,
     ) -> Result<Vec<TxnEntry>, ApiError> {
-        let upper = copies[0].segment.end_offset();
-        let mut found = Vec::new();
-        for copied in copies {
-            if self
-                .reader
-                .collect_aborted_transactions(copied, offset, upper, &mut found)
-                .await
-                .map_err(|e| storage_error(&e))?
-            {
+        let (epochs, _) = partition.epoch_history();
+        let (mut found, mut searched_to) = (Vec::new(), offset);
+        while let Some(next) = self.find_segment(key, |log| log.next_segment_with_aborts(searched_to, &epochs)) {
+            let is_complete = self.reader.collect_aborted_transactions(&next, offset, upper, &mut found).await;
+            if is_complete.map_err(|error| storage_error(&error))? {
                 return Ok(found);
             }
+            searched_to = next.segment.end_offset();
         }
         let local_aborted = partition.local_aborted(offset, upper);
         let local_aborted =

@@ -127,6 +127,17 @@ impl RemoteLog {
         holding.max_by_key(|segment| segment.last_offset)
     }
 
+    /// Returns the first readable segment that ends after `offset` and has aborted transactions.
+    #[must_use]
+    pub fn next_segment_with_aborts(
+        &self,
+        offset: Offset,
+        epoch_history: &LeaderEpochHistory,
+    ) -> Option<&RemoteSegment> {
+        let mut later = self.segments().filter(|segment| segment.has_aborted && segment.last_offset >= offset);
+        later.find(|segment| segment.state == SegmentState::CopyFinished && epoch_history.matches_segment(segment))
+    }
+
     /// Returns a sequence of remote segments that covers the log without gaps, starting at `from`. Where segments
     /// overlap, the one that extends furthest is chosen. The choice is deterministic, so all nodes get the same result.
     #[must_use]

@@ -99,3 +99,18 @@ fn covering_segments_picks_fewest_segments_among_overlapping_ones() {
     assert_eq!(log.contiguous_start_offset(Offset(0), Offset(15), &history), Offset(0));
     assert_eq!(log.contiguous_start_offset(Offset(0), Offset(50), &history), Offset(50));
 }
+
+#[test]
+fn search_for_aborts_skips_divergent_segments_and_those_without_any() {
+    let with_aborts =
+        |id, range: (i64, i64), epoch| RemoteSegment { has_aborted: true, ..segment(id, range, &[(epoch, range.0)]) };
+    let log = uploaded_log([
+        with_aborts(1, (0, 9), 0),
+        with_aborts(2, (10, 19), 0),
+        segment(3, (10, 19), &[(1, 10)]),
+        with_aborts(4, (20, 29), 1),
+    ]);
+    let history = epoch_history(&[(0, 0), (1, 10)]);
+    let next = |offset| log.next_segment_with_aborts(Offset(offset), &history).map(|segment| segment.id.0);
+    assert_eq!([9, 10, 30].map(next), [Some(1), Some(4), None]);
+}
