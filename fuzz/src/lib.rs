@@ -6,6 +6,7 @@
 //! inputs. `fuzz/tests/inputs.rs` runs the seeds and the inputs that [`mutate`] derives from them. `fuzz/fuzz_targets`
 //! is the libFuzzer entry point.
 
+pub mod backups;
 pub mod coordinator;
 pub mod files;
 pub mod heap;
@@ -28,6 +29,7 @@ pub type Target = fn(&[u8]);
 
 /// All targets, by the name of their seed file.
 pub const TARGETS: &[(&str, Target)] = &[
+    ("backup", backups::fuzz_backup),
     ("batch", records::fuzz_batch),
     ("checkpoints", files::fuzz_checkpoints),
     ("compression", records::fuzz_compression),

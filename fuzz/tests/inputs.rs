@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 const DEFAULT_INPUT_COUNT: usize = 300_000;
 /// The slow targets, which recover a log, start a node or parse a schema for each input. They get fewer inputs and are
 /// started first.
-const SLOW_TARGETS: [(&str, usize); 10] = [
+const SLOW_TARGETS: [(&str, usize); 11] = [
     ("requests", 2_000),
     ("write_ahead", 60_000),
     ("node", 60_000),
@@ -22,6 +22,7 @@ const SLOW_TARGETS: [(&str, usize); 10] = [
     ("registry", 60_000),
     ("schema", 60_000),
     ("schema_data", 60_000),
+    ("backup", 60_000),
     ("sql", 30_000),
     ("postgres_sql", 30_000),
     ("jwt", 30_000),

@@ -41,6 +41,7 @@ fn main() {
     let is_served = |frame: &&Vec<u8>| served.contains(&i16::from_be_bytes([frame[0], frame[1]]));
     let frames: Vec<_> = seeds["frame"].iter().filter(is_served).cloned().collect();
     seeds.insert("node", node::request_sequences(&frames));
+    add_backup_seeds(&mut seeds);
     add_batch_seeds(&mut seeds);
     add_metadata_seeds(&mut seeds, &vectors);
     add_coordinator_seeds(&mut seeds, &vectors);
@@ -270,6 +271,31 @@ fn add_write_ahead_seeds(seeds: &mut Seeds) {
             seeds.push([&lost[..], &[selector, which, 0, 20, 4, 1, 2, 3, 4]].concat());
             seeds.push(vec![selector, which, 0, 28, 2, 0, 0, 7, which, 0, 0]);
         }
+    }
+}
+
+/// Adds the objects of a backup, and variants with extreme numbers, which mutations of text rarely produce.
+fn add_backup_seeds(seeds: &mut Seeds) {
+    let id = "6rhYFzCBSuSLQh4KGWsYhQ";
+    let manifest = read_repo_file("crates/storage/remote-log/testdata/plain/segment.rsm-manifest");
+    for (start, end, bytes) in [(0, 99, 1), (i64::MIN, i64::MAX, u64::MAX), (i64::MAX, 99, 1)] {
+        let chunk = backup::RecordChunk { bytes, end_offset: end, last_epoch: 2, ..Default::default() };
+        let copy = backup::LogCopy { full_copy_chunks: 1, chunks: vec![chunk; 3], ..Default::default() };
+        let epochs = vec![(0, 0), (2, 86)];
+        let partition =
+            backup::PartitionBackup { log_start: start, high_watermark: end, epochs, copy, ..Default::default() };
+        let mut backup = serde_json::json!(backup::Backup::default());
+        backup["topics"] = serde_json::json!([{
+            "name": "t", "id": id, "replication_factor": 1, "leader_epoch": 2, "configs": {},
+            "delete_retention_ms": 1, "coverage": "copied", "partitions": [partition],
+        }]);
+        let ownership = serde_json::json!({"owner": id, "former": {id: {"time_ms": start, "period_ms": bytes}}});
+        let manifest = manifest.replace(r#""endOffset":99"#, &format!(r#""endOffset":{end}"#));
+        let key = format!("{}{id}/1-{id}.backup", backup::CLUSTERS_DIR);
+        seeds
+            .entry("backup")
+            .or_default()
+            .push(format!("{key}|{ownership}|{backup}|0\n2\n0 0\n2 86\n|{manifest}").into());
     }
 }
 

@@ -186,16 +186,17 @@ impl PartitionBackup {
     #[must_use]
     pub fn copy_resume_offset(&self, now_ms: i64, delete_retention_ms: i64) -> Option<i64> {
         let last = self.copy.chunks.last()?;
-        let is_prefix = (self.log_start + 1..=self.high_watermark).contains(&last.end_offset)
+        let is_prefix = self.log_start < last.end_offset
+            && last.end_offset <= self.high_watermark
             && self.epoch_history().epoch_for_offset(Offset(last.end_offset - 1)) == Some(LeaderEpoch(last.last_epoch));
         let (full, increments) = self.copy.chunks.split_at_checked(self.copy.full_copy_chunks)?;
         let is_unchanged = increments.is_empty() && last.end_offset == self.high_watermark;
         let age_ms = now_ms.saturating_sub(self.copy.started_at_ms);
         // After this time, compaction may have removed a tombstone that the copy has not seen.
         let is_recent = age_ms < delete_retention_ms;
-        let bytes = |chunks: &[RecordChunk]| chunks.iter().map(|chunk| chunk.bytes).sum::<u64>();
-        let is_small =
-            increments.len() < MAX_INCREMENTAL_CHUNKS && bytes(increments) <= bytes(full) + INCREMENT_ALLOWANCE_BYTES;
+        let bytes = |chunks: &[RecordChunk]| chunks.iter().map(|chunk| chunk.bytes).fold(0, u64::saturating_add);
+        let is_small = increments.len() < MAX_INCREMENTAL_CHUNKS
+            && bytes(increments) <= bytes(full).saturating_add(INCREMENT_ALLOWANCE_BYTES);
         (is_prefix && age_ms < MAX_COPY_AGE_MS && (is_unchanged || (is_recent && is_small))).then_some(last.end_offset)
     }
 }

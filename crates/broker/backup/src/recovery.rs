@@ -89,8 +89,8 @@ impl PartitionBackup {
     /// Returns the number of offsets that existed at the time of the backup and are not in `log`.
     #[must_use]
     pub fn missing_offsets(&self, log: &RecoveredLog) -> i64 {
-        let restored = log.end.min(self.high_watermark) - log.start.max(self.log_start);
-        (self.high_watermark - self.log_start - restored.max(0)).max(0)
+        let restored = log.end.min(self.high_watermark).saturating_sub(log.start.max(self.log_start));
+        self.high_watermark.saturating_sub(self.log_start).saturating_sub(restored.max(0)).max(0)
     }
 }
 

@@ -222,7 +222,9 @@ impl Coordinator {
             let status = self.remote_logs.backup_status.lock();
             let complete_at = status.latest.as_ref().map(|latest| latest.complete_time).or(status.active_since_ms);
             let excluded = status.latest.as_ref().map_or(0, |latest| latest.excluded_topics.len());
-            metrics.backup_age_seconds.set(complete_at.map_or(0, |time| (self.now_ms() - time).max(0) / 1_000));
+            metrics
+                .backup_age_seconds
+                .set(complete_at.map_or(0, |time| self.now_ms().saturating_sub(time).max(0) / 1_000));
             metrics.backup_interval_seconds.set(interval_ms(&self.context).div_ceil(1_000).cast_signed());
             metrics.backup_excluded_topics.set(i64::try_from(excluded).unwrap_or(i64::MAX));
         }

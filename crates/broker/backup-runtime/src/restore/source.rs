@@ -39,7 +39,7 @@ pub(super) async fn select_backup(
             (format!("found no intact {which} of another cluster in {location}"), warnings.clone())
         }
         Err(mut several) => {
-            several.sort_by_key(|(_, backup)| -backup.time_ms);
+            several.sort_by_key(|(_, backup)| std::cmp::Reverse(backup.time_ms));
             let lines = several.iter().map(|(name, backup)| {
                 format!("--backup={} (cluster {}, {} topics)", name.id, backup.cluster_id, backup.topics.len())
             });

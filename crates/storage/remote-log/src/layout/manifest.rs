@@ -124,7 +124,7 @@ impl Manifest {
         Some(RemoteSegment {
             id: self.metadata["remoteLogSegmentId"]["id"].as_str()?.parse().ok()?,
             first_offset: Offset(number("startOffset")?),
-            last_offset: Offset(number("endOffset")?),
+            last_offset: Offset(number("endOffset").filter(|last| *last < i64::MAX)?),
             broker: NodeId(number("brokerId")?.try_into().ok()?),
             max_timestamp: Timestamp(number("maxTimestampMs")?),
             updated_at: Timestamp(number("eventTimestampMs")?),
