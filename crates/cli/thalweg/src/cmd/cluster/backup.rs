@@ -14,6 +14,7 @@ pub(super) async fn run(admin: &Admin, now: bool, format: OutputFormat) -> Resul
     }
     match (&status.failure, &status.latest) {
         (Some(failure), _) => Err(Failure::msg(format!("the last backup attempt failed: {failure}"))),
+        (None, None) if status.is_running => Err(Failure::msg("the cluster's first backup is still running")),
         (None, None) => Err(Failure::msg("the cluster has no backup yet; run `thalweg cluster backup --now`")),
         (None, Some(latest)) if latest.problems.is_empty() => Ok(()),
         (None, Some(latest)) => Err(Failure::msg(format!(
