@@ -3,6 +3,7 @@
 
 use client::{Admin, ConfigEntry, ConfigResource, Error, HealthProblem, QuorumDescription};
 use protocol::ApiKey;
+use protocol::mirror::MirrorState;
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -75,6 +76,8 @@ pub(super) struct ClusterInventory {
     pub(super) problems: Vec<HealthProblem>,
     /// Number of partitions being reassigned.
     pub(super) reassignment_count: usize,
+    /// The mirrors that have not completed a cutover.
+    pub(super) unfinished_mirrors: Vec<String>,
 }
 
 impl ClusterInventory {
@@ -104,7 +107,13 @@ impl ClusterInventory {
             topics.push(TopicReplication { name: topic.name, replicas, min_insync_replicas });
         }
         let (problems, reassignment_count) = (admin.check_health().await?.problems, admin.reassignments().await?.len());
-        Ok(ClusterInventory { members, topics, problems, reassignment_count })
+        let mut mirrors = match admin.describe_mirrors(None).await {
+            Err(error) if error.is_unsupported() => Vec::new(),
+            mirrors => mirrors?,
+        };
+        mirrors.retain(|mirror| !MirrorState::from_name(&mirror.state).is_some_and(MirrorState::is_finished));
+        let unfinished_mirrors = mirrors.into_iter().map(|mirror| mirror.name.into_owned()).collect();
+        Ok(ClusterInventory { members, topics, problems, reassignment_count, unfinished_mirrors })
     }
 
     /// Returns the next node to migrate to the `target` implementation. The active controller is migrated last, so that

@@ -40,6 +40,15 @@ pub(super) fn run_checks(
             "wait for the reassignments, or cancel them: `thalweg cluster moves --cancel`",
         ));
     }
+    if target == NodeImplementation::Kafka {
+        found.extend(inventory.unfinished_mirrors.iter().map(|name| {
+            PreflightFailure::new(
+                format!("mirror {name}"),
+                "has not completed a cutover. Apache Kafka would stop copying its topics and make them writable",
+                format!("`thalweg mirror promote {name}`, or fail over or delete the mirror"),
+            )
+        }));
+    }
     let to_replace = || inventory.members.iter().filter(|member| member.implementation != Some(target));
     for member in to_replace() {
         found.extend(check_release(member));
@@ -139,6 +148,7 @@ mod tests {
             topics: vec![topic],
             problems: vec![],
             reassignment_count: 0,
+            unfinished_mirrors: vec![],
         }
     }
 
@@ -161,6 +171,13 @@ mod tests {
             Some(2),
             "next node for a rollback"
         );
+    }
+
+    #[test]
+    fn unfinished_mirror_prevents_only_a_rollback() {
+        let inventory = ClusterInventory { unfinished_mirrors: vec!["legacy".to_owned()], ..healthy_inventory() };
+        assert_eq!(run_checks(&inventory, NodeImplementation::Kafka, true)[0].subject, "mirror legacy");
+        assert_eq!(run_checks(&inventory, NodeImplementation::Thalweg, true), []);
     }
 
     #[test]
