@@ -547,6 +547,17 @@ impl Log {
         }
     }
 
+    /// Forgets the producers if all records are from another cluster than `epoch`, as the leader of that epoch does.
+    ///
+    /// A follower would also do so with the epoch's first batch, or when it is elected. Apache Kafka does neither, and
+    /// may take over the producer snapshot before then.
+    pub fn forget_producers_of_previous_cluster(&mut self, epoch: LeaderEpoch) {
+        let has_changed_cluster = self.epochs.latest().is_some_and(|latest| epoch.is_past_cluster_gap(latest));
+        if has_changed_cluster && self.producers.remove_without_open_transaction() {
+            self.set_unflushed(true);
+        }
+    }
+
     /// Removes the latest leader epoch if no records were appended in it. This is needed when a leader becomes a
     /// follower, because the new leader may send it records from an earlier epoch.
     pub fn remove_empty_epoch(&mut self) {

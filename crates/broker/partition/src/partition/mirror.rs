@@ -48,6 +48,9 @@ impl LockedPartitionState {
             self.log.start_epoch(self.replica.leader_and_epoch().1);
         } else {
             self.log.remove_empty_epoch();
+            if !self.is_mirrored {
+                self.log.forget_producers_of_previous_cluster(self.replica.leader_and_epoch().1);
+            }
         }
     }
 

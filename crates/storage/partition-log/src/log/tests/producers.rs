@@ -273,3 +273,15 @@ fn producer_state_from_tiered_storage_survives_a_power_loss() {
         assert_eq!(log.producers().to_snapshot(), snapshot, "seed {seed}");
     }
 }
+
+#[test]
+fn followers_snapshot_omits_the_producers_of_another_cluster() {
+    for (epoch, expected) in [(LeaderEpoch::CLUSTER_GAP - 1, 1), (LeaderEpoch::CLUSTER_GAP, 0)] {
+        let disk = FaultyMemDisk::new(1);
+        let mut log = new_log(&disk);
+        append_producer_batch(&mut log, 7, 0, 0).unwrap();
+        let mut log = restart_cleanly(&disk, log);
+        log.forget_producers_of_previous_cluster(LeaderEpoch(epoch));
+        assert_eq!(restart_cleanly(&disk, log).producers().iter().count(), expected);
+    }
+}
