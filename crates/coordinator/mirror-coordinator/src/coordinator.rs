@@ -217,6 +217,7 @@ impl MirrorCoordinator {
             }
             self.advance_recovery_point();
         }
+        self.check_group_inputs();
     }
 
     /// Returns the progress to show to users. `read_only` lists the topics that the mirror has not released yet.

@@ -67,6 +67,23 @@ impl MirrorCoordinator {
         GroupOffsets { is_share_group: targets.is_share_group, offsets }
     }
 
+    /// Reports a group that cannot continue from the recovery point, because a partition has skipped past it. Kafka
+    /// Streams deletes repartition records soon after it has processed them, so a short lag is enough for that.
+    pub(super) fn check_group_inputs(&mut self) {
+        let is_skipped = |name: &&PartitionName| {
+            let point = self.stored.partitions.get(*name).and_then(|partition| partition.recovery.as_ref());
+            point.zip(self.leaders.get(*name)).is_some_and(|(point, leader)| leader.log_start_offset > point.offset)
+        };
+        let skipped =
+            self.stored.groups.iter().find_map(|(id, group)| Some((id, group.offsets.keys().find(is_skipped)?)));
+        let Some((id, (topic, _))) = skipped.filter(|_| self.has_transactions()) else { return };
+        self.stored.recovery_point.iter_mut().for_each(|point| point.has_exact_groups = false);
+        self.stored.cutover_notes.insert(format!(
+            "the recovery point lacks input of group {id}: the source deleted records of topic {topic} before they \
+             were mirrored, so the group's results may be incomplete after a failover"
+        ));
+    }
+
     /// Forgets the copied offsets of the groups and partitions that the source no longer has.
     pub(super) fn forget_deleted_groups(&mut self) {
         let groups = &self.stored.groups;

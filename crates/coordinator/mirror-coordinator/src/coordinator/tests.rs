@@ -2,7 +2,7 @@
 
 use super::MirrorCoordinator;
 use crate::stored::StoredPartition;
-use crate::{SampledPartition, SourceSample, StoredMirror};
+use crate::{GroupOffset, GroupOffsets, SampledPartition, SourceSample, StoredMirror};
 use metadata::Mirror;
 use protocol::messages::sync_mirror_replicas_response::MirrorLeaderStatus;
 use protocol::mirror::{CutoverKind, MirrorState};
@@ -70,6 +70,22 @@ fn sample_is_used_once_all_partitions_have_reached_it() {
     coordinator.on_leaders(MirrorState::Stopping, leaders([60, 60]));
     assert_eq!(directive(coordinator), (10, 5), "a cutover freezes the recovery point");
     assert_eq!(cycle(coordinator, None, leaders([60, 60])), Some(2));
+}
+
+#[test]
+fn recovery_point_is_not_exact_once_a_groups_input_was_skipped() {
+    let coordinator = &mut new_coordinator();
+    for (time, ends, log_start, is_exact) in
+        [(10, [10, 10], 10, true), (20, [20, 10], 15, false), (30, [30, 30], 15, true)]
+    {
+        let (mut sample, mut leaders) = (sample(time, time), leaders(ends));
+        let offsets = [(("t".to_owned(), 0), GroupOffset::at(time))].into();
+        sample.groups.insert("g".to_owned(), GroupOffsets { is_share_group: false, offsets });
+        leaders[0].log_start_offset = log_start;
+        cycle(coordinator, Some(sample), leaders);
+        assert_eq!(coordinator.stored.recovery_point.as_ref().unwrap().has_exact_groups, is_exact);
+        assert_eq!(coordinator.stored.cutover_notes.is_empty(), is_exact);
+    }
 }
 
 #[test]

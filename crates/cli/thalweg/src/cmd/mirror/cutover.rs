@@ -70,6 +70,7 @@ pub(super) async fn fail_over(
             "{name}: up to {} known to be missing, of which {removed} would be rolled back",
             format_count(progress.lag().records, "record")
         );
+        progress.notes.iter().for_each(output::print_warning);
         let Some(confirm) = confirm else {
             return print_missing(&preview, &format!("dry run of mirror {summary}"), connection.output);
         };
