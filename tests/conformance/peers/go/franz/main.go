@@ -28,7 +28,7 @@ type member struct {
 	topic    string
 	mutex    sync.Mutex
 	assigned map[int32]bool
-	position map[int32]int64
+	position map[int32]kgo.EpochOffset
 	buffer   []*kgo.Record
 }
 
@@ -170,10 +170,10 @@ func runOnMembers(ctx context.Context, command string, w []string) error {
 		m := members[w[0]]
 		to := kgo.EpochOffset{Epoch: -1, Offset: words.Number(w[2])}
 		m.client.SetOffsets(map[string]map[int32]kgo.EpochOffset{m.topic: {int32(words.Number(w[1])): to}})
-		m.position[int32(words.Number(w[1]))] = to.Offset
+		m.position[int32(words.Number(w[1]))] = to
 		words.Say("sought")
 	case "position":
-		words.Say("position %s %d", w[1], members[w[0]].position[int32(words.Number(w[1]))])
+		words.Say("position %s %d", w[1], members[w[0]].position[int32(words.Number(w[1]))].Offset)
 	case "commit":
 		for _, name := range strings.Split(w[0], ",") {
 			if err := members[name].commit(ctx); err != nil {
@@ -524,7 +524,7 @@ func (m *member) poll(ctx context.Context, wait time.Duration) error {
 	defer m.mutex.Unlock()
 	for _, record := range fetches.Records() {
 		m.buffer = append(m.buffer, record)
-		m.position[record.Partition] = record.Offset + 1
+		m.position[record.Partition] = kgo.EpochOffset{Epoch: record.LeaderEpoch, Offset: record.Offset + 1}
 	}
 	kept := m.buffer[:0]
 	for _, record := range m.buffer {
@@ -542,7 +542,7 @@ func (m *member) poll(ctx context.Context, wait time.Duration) error {
 func (m *member) commit(ctx context.Context) error {
 	offsets := map[int32]kgo.EpochOffset{}
 	for partition, offset := range m.position {
-		offsets[partition] = kgo.EpochOffset{Epoch: -1, Offset: offset}
+		offsets[partition] = offset
 	}
 	var refused error
 	m.client.CommitOffsetsSync(ctx, map[string]map[int32]kgo.EpochOffset{m.topic: offsets},
@@ -561,7 +561,7 @@ func (m *member) commit(ctx context.Context) error {
 }
 
 func open(w []string) error {
-	m := &member{topic: w[1], assigned: map[int32]bool{}, position: map[int32]int64{}}
+	m := &member{topic: w[1], assigned: map[int32]bool{}, position: map[int32]kgo.EpochOffset{}}
 	start := map[int32]kgo.Offset{}
 	for _, word := range strings.Split(w[2], ",") {
 		start[int32(words.Number(word))] = kgo.NewOffset().AtStart()
@@ -598,7 +598,7 @@ func (m *member) change(has bool) func(context.Context, *kgo.Client, map[string]
 }
 
 func join(w []string) error {
-	m := &member{topic: w[2], assigned: map[int32]bool{}, position: map[int32]int64{}}
+	m := &member{topic: w[2], assigned: map[int32]bool{}, position: map[int32]kgo.EpochOffset{}}
 	ctx := context.Background()
 	balancers := map[string]kgo.GroupBalancer{"range": kgo.RangeBalancer(), "roundrobin": kgo.RoundRobinBalancer(),
 		"cooperative": kgo.CooperativeStickyBalancer()}
