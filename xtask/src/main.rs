@@ -1,6 +1,6 @@
 //! Developer tasks, each with its own arguments:
 //! - checks: `tidy`, `test [STAGE]`, `libraries`, `fuzz [TARGET..] [--seconds N]`, `sim`, `crash`, `ci`
-//! - long checks: `object-stores`, `engines [NAME..]`, `kubernetes`, `soak [--minutes N]`
+//! - long checks: `object-stores`, `engines [NAME..]`, `mirroring [NAME..]`, `kubernetes`, `soak [--minutes N]`
 //! - the container images: `containers [--images DIR] [NAME..]`
 //! - comparisons with Apache Kafka: `diff`, `migration`, `bench [CASE..]`
 //! - comparison with PostgreSQL: `sql-diff [--queries N] [--seed S]`
@@ -46,6 +46,7 @@ fn main() -> ExitCode {
         "migration" => test_suite::run_migration_tests(&workspace_root()),
         "object-stores" => test_suite::run_object_store_tests(&workspace_root(), &rest),
         "engines" => test_suite::run_engine_tests(&workspace_root(), &rest),
+        "mirroring" => test_suite::run_mirroring_tests(&workspace_root(), &rest),
         "kubernetes" => kubernetes::run(&workspace_root()),
         "containers" => containers::run(&workspace_root(), &rest),
         "peers" => {
@@ -62,7 +63,7 @@ fn main() -> ExitCode {
         other => Err(format!(
             "`{other}` is not a task: try codegen, book, console-libraries, containers, \
              tidy, test, object-stores, libraries, diff, \
-             sql-diff, migration, engines, kubernetes, crash, soak, peers, sim, bench, fuzz, package or ci"
+             sql-diff, migration, engines, mirroring, kubernetes, crash, soak, peers, sim, bench, fuzz, package or ci"
         )),
     };
     match done {

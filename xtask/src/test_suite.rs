@@ -112,7 +112,7 @@ pub(crate) fn build_sql(steps: &StepRunner<'_>) -> Result<(), String> {
 /// Builds the executables needed by the scenarios that `args` select from a harness.
 fn build_for_scenarios(steps: &StepRunner<'_>, rig: &str, args: &[&str]) -> Result<(), String> {
     build(steps)?;
-    if args.iter().any(|arg| ["--list", "--object-stores", "--engines", "--soak"].contains(arg)) {
+    if args.iter().any(|arg| ["--list", "--object-stores", "--engines", "--mirroring", "--soak"].contains(arg)) {
         return Ok(());
     }
     let binary = binary_path(steps.root, TEST_PROFILE, rig).display().to_string();
@@ -270,6 +270,11 @@ pub(crate) fn run_object_store_tests(root: &Path, names: &[String]) -> Result<()
 /// `cargo xtask engines [NAME..]`: runs the guide's examples for Spark, Flink, ClickHouse and Kafka Connect.
 pub(crate) fn run_engine_tests(root: &Path, names: &[String]) -> Result<(), String> {
     run(root, &[&["conformance".to_owned(), "--engines".to_owned()], names].concat())
+}
+
+/// `cargo xtask mirroring [NAME..]`: mirrors real Apache Kafka clusters, and moves their applications.
+pub(crate) fn run_mirroring_tests(root: &Path, names: &[String]) -> Result<(), String> {
+    run(root, &[&["conformance".to_owned(), "--mirroring".to_owned()], names].concat())
 }
 
 /// `cargo xtask crash` and `cargo xtask soak`: runs only the crash harness, passing the arguments through.

@@ -15,7 +15,7 @@
     </dependency>
     <dependency>
       <groupId>org.apache.kafka</groupId><artifactId>kafka-streams</artifactId><version>4.4.0</version>
-      <!-- the migration test's application has no state stores, so it does not need RocksDB -->
+      <!-- the tests' applications keep their state in memory, so they do not need RocksDB -->
       <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
     </dependency>
     <dependency><groupId>org.apache.kafka</groupId><artifactId>kafka-tools-api</artifactId><version>4.3.1</version></dependency>

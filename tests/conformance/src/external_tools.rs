@@ -115,7 +115,8 @@ pub fn kafka_jars() -> Result<PathBuf, TestError> {
 /// Returns the directory with the compiled classes of the Java test program (`Peer.java`) and its helpers.
 pub fn java_peer(jars: &Path) -> Result<PathBuf, TestError> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("java");
-    let classes = ["Peer", "Bystanders", "Command", "Members", "GroupScript", "TablePeer", "SharePeer", "Soak"];
+    let classes =
+        ["Peer", "Bystanders", "Command", "Members", "MirrorLoad", "GroupScript", "TablePeer", "SharePeer", "Soak"];
     let sources = classes.map(|name| dir.join(format!("{name}.java")));
     get_or_fill_cache_dir("java", &sources, |dir| {
         require_binary("javac", &["-version"])?;

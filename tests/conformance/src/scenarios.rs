@@ -37,6 +37,7 @@ mod limits;
 mod log_dir_compat;
 mod measurements;
 mod metrics;
+mod mirroring;
 mod misconfiguration;
 mod monitoring;
 mod operator_tasks;
@@ -61,6 +62,7 @@ mod transaction_commands;
 use conformance::error::TestError;
 use conformance::harness::ScenarioContext;
 use conformance::object_store::S3Server;
+use mirroring::KafkaRelease::{V3_9, V4_4};
 
 /// A scenario, which fails at its first unmet expectation.
 pub(crate) type Scenario = fn(&ScenarioContext<'_>) -> Result<(), TestError>;
@@ -88,6 +90,27 @@ pub(crate) const ENGINE_SCENARIOS: &[(&str, Scenario)] = &[
 /// The only scenario of `cargo xtask engines` that is cheap enough for [`ALL_SCENARIOS`].
 const CONNECT_FILE_SCENARIO: (&str, Scenario) =
     ("the_guide_works_with_connect_files", |context| guide::engines::CONNECT_FILE.run(context));
+
+/// The scenarios of `cargo xtask mirroring`. They are not among [`ALL_SCENARIOS`], because they start many Kafka brokers.
+pub(crate) const MIRRORING_SCENARIOS: &[(&str, Scenario)] = &[
+    SINGLE_NODE_MIRROR_SCENARIO,
+    ("mirror_needs_few_acls_and_hides_its_password", mirroring::security::minimal_acls),
+    ("mirror_preserves_schema_ids", mirroring::security::schemas_follow),
+    ("mirror_allows_a_rollback_to_kafka_after_its_cutover", mirroring::rollback::directly_after_cutover),
+    ("mirror_of_kafka_2_1_is_promoted", mirroring::kafka_2_1::promotion),
+    ("mirror_of_kafka_3_9_cluster_is_promoted", |context| mirroring::promotion(context, V3_9, 3)),
+    ("mirror_of_kafka_3_9_fails_over_with_streams", |context| mirroring::streams_failover(context, V3_9)),
+    ("mirror_of_kafka_3_9_fails_over_with_transactions", |context| mirroring::transactions_failover(context, V3_9)),
+    ("mirror_of_kafka_3_9_fails_over_while_lagging", |context| mirroring::lagging_failover(context, V3_9)),
+    ("mirror_of_kafka_4_4_cluster_is_promoted", |context| mirroring::promotion(context, V4_4, 3)),
+    ("mirror_of_kafka_4_4_fails_over_with_streams", |context| mirroring::streams_failover(context, V4_4)),
+    ("mirror_of_kafka_4_4_fails_over_with_transactions", |context| mirroring::transactions_failover(context, V4_4)),
+    ("mirror_of_kafka_4_4_fails_over_while_lagging", |context| mirroring::lagging_failover(context, V4_4)),
+];
+
+/// The only scenario of `cargo xtask mirroring` that is also in [`ALL_SCENARIOS`].
+const SINGLE_NODE_MIRROR_SCENARIO: (&str, Scenario) =
+    ("mirror_of_one_kafka_node_is_promoted", |context| mirroring::promotion(context, V4_4, 1));
 
 /// All scenarios by name, in execution order.
 pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
@@ -214,6 +237,7 @@ pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
     ("mistake_cluster_commands_reject_invalid_target_nodes", misconfiguration::commands_reject_wrong_nodes),
     ("mistake_offline_nodes_are_reported", misconfiguration::commands_report_offline_nodes),
     ("a_kafka_cluster_is_taken_over_and_given_back_under_load", rolling_migration::migrate_and_roll_back_under_load),
+    SINGLE_NODE_MIRROR_SCENARIO,
     ("consumers_read_from_the_replica_in_their_rack", cluster::fetches_from_same_rack_replica),
     ("a_signal_stops_the_demo_and_removes_its_directory", cli_commands::demo_exits_on_ctrl_c),
     ("the_surge_pricing_demo_counts_each_ride_once", cli_commands::surge_pricing_demo),

@@ -1,5 +1,5 @@
-//! Downloads the engines and connectors that the guide's pages `engines.md` and `connect.md` use. Their manifests are
-//! in `tests/conformance/peers/engines`.
+//! Downloads the engines and connectors that the guide's pages `engines.md` and `connect.md` use, the older Kafka
+//! releases of the mirroring scenarios, and MirrorMaker 2. Their manifests are in `tests/conformance/peers/engines`.
 
 use super::{
     FETCH_DEADLINE, fetch_maven_jars, get_or_fill_cache_dir, manifests_dir, python_venv, require_binary, skip_on_error,

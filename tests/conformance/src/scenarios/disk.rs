@@ -89,7 +89,7 @@ pub(super) fn find_partition_files(data: &Path, dir_prefix: &str, suffix: &str) 
     Ok(found)
 }
 
-fn join_paths(files: &[PathBuf]) -> String {
+pub(super) fn join_paths(files: &[PathBuf]) -> String {
     files.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(",")
 }
 

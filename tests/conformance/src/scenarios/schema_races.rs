@@ -70,7 +70,7 @@ pub(super) fn concurrent_registrations(context: &ScenarioContext<'_>) -> Result<
     running.into_iter().try_for_each(ChildProcess::kill)
 }
 
-fn numbered_avro_schema(number: usize) -> String {
+pub(super) fn numbered_avro_schema(number: usize) -> String {
     format!(r#"{{"type":"record","name":"R{number}","fields":[]}}"#)
 }
 
@@ -106,7 +106,7 @@ fn register_schemas_with_retry(
     }
 }
 
-fn register_schema(client: &mut Option<Client>, registry: &str, number: usize) -> Result<i64, TestError> {
+pub(super) fn register_schema(client: &mut Option<Client>, registry: &str, number: usize) -> Result<i64, TestError> {
     let client = match client {
         Some(client) => client,
         None => client.insert(Client::new(registry)?),
