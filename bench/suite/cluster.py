@@ -74,6 +74,12 @@ def proc_field(path: str, name: str) -> int:
     return next(int(line.split()[1]) for line in Path(path).read_text().splitlines() if line.startswith(name + ":"))
 
 
+def process_cpu_seconds(pid: int) -> float:
+    """Returns the user and system time of all threads, including those that have exited."""
+    # This is the clock ID that clock_getcpuclockid(3) returns.
+    return time.clock_gettime(~pid << 3 | 2)
+
+
 class Node:
     """One broker or controller. `binary` is the Thalweg executable, or None for Kafka."""
 
@@ -97,12 +103,12 @@ class Node:
             raise BenchError(f"node {self.id} is not running; see {self.log}")
         return self.process.pid
 
-    def format(self) -> None:
+    def format(self, cluster_id: str = CLUSTER_ID) -> None:
         self.config.write_text("".join(f"{key}={value}\n" for key, value in self.settings.items()))
         tool = (
             [self.binary, "storage"] if self.binary else [*JAVA, "-XX:TieredStopAtLevel=1", "kafka.tools.StorageTool"]
         )
-        done = subprocess.run([*tool, "format", "-t", CLUSTER_ID, "-c", self.config], capture_output=True, text=True)
+        done = subprocess.run([*tool, "format", "-t", cluster_id, "-c", self.config], capture_output=True, text=True)
         if done.returncode:
             raise BenchError(f"failed to format {self.data}: {done.stdout}{done.stderr}")
 
@@ -123,9 +129,7 @@ class Node:
             self.process.wait()
 
     def cpu_seconds(self) -> float:
-        """Returns the user and system time of all threads, including those that have exited."""
-        # This is the clock ID that clock_getcpuclockid(3) returns.
-        return time.clock_gettime(~self.pid << 3 | 2)
+        return process_cpu_seconds(self.pid)
 
     def thread_cpu_seconds(self, prefix: str | tuple[str, ...]) -> dict[str, float]:
         """Returns the CPU time of the threads whose name starts with `prefix`, by thread ID."""
@@ -201,11 +205,11 @@ class Cluster:
             shutil.rmtree(self.directory)
         os.sync()
 
-    def start(self, nodes: Iterable[Node] | None = None) -> None:
+    def start(self, nodes: Iterable[Node] | None = None, cluster_id: str = CLUSTER_ID) -> None:
         """Formats and starts `nodes`, or all nodes."""
         nodes = list(nodes or self.nodes)
         for node in nodes:
-            node.format()
+            node.format(cluster_id)
         for node in nodes:
             node.start()
         for node in nodes:

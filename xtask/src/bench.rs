@@ -16,6 +16,8 @@ const DIST_PROFILE: &str = "dist";
 const SUITE_DIR: &str = "bench/suite";
 /// The benchmark of the test broker's startup.
 const STARTUP_SCRIPT: &str = "bench/suite/startup.py";
+/// The comparison of a mirror with MirrorMaker 2.
+const MIRROR_SCRIPT: &str = "bench/suite/mirror.py";
 /// The environment variable that names the node binary to measure.
 const BINARY_VARIABLE: &str = "THALWEG_CONFORMANCE_BINARY";
 
@@ -36,12 +38,16 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     let python = external_tools::python_with_clients().map_err(error_message)?.display().to_string();
     if !has_option(&["--page", "--list", "--help", "-h"]) {
         external_tools::kafka_jars().map_err(error_message)?;
+        if args.first() == Some(&"mirror") {
+            external_tools::engines::jars("mirror-maker").map_err(error_message)?;
+        }
         if !has_option(&["--binary", "--bootstrap-server"]) && std::env::var_os(BINARY_VARIABLE).is_none() {
             process::run(root, &["cargo", "build", "--profile", DIST_PROFILE])?;
         }
     }
     let command = match args.split_first() {
         Some((&"startup", options)) => [&[python.as_str(), "-B", STARTUP_SCRIPT], options].concat(),
+        Some((&"mirror", options)) => [&[python.as_str(), "-B", MIRROR_SCRIPT], options].concat(),
         _ => [&[python.as_str(), "-B", SUITE_DIR], &args[..]].concat(),
     };
     let node = node_binary(root, DIST_PROFILE);
