@@ -167,5 +167,38 @@ fn most_complete<'a, 'r>(replicas: &'a [ReplicaState<'r>]) -> Option<&'a Replica
     // A log with an earlier start offset would bring back deleted records. Accept that only if the witness has
     // demonstrably lost committed records.
     let is_acceptable = |log: &LogReport| log.log_start >= base.log_start || log.high_watermark > base.log_end;
-    Some(latest(&|_, log| log.extends(base) && is_acceptable(log)).map_or(witness, |(replica, _)| replica))
+    // A mirror truncates committed records, so a longer log that ends in mirrored ones may have missed a rollback.
+    let is_mirrored =
+        |log: &LogReport| log.epochs.last().is_some_and(|(last, _)| log.leader_epoch.is_past_cluster_gap(*last));
+    let longer = latest(&|_, log| log.extends(base) && is_acceptable(log) && !is_mirrored(log));
+    Some(longer.map_or(witness, |(replica, _)| replica))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{LogCondition, LogReport, NodeId, Offset, Presence, ReplicaState, choose};
+    use types::{LeaderEpoch, Uuid};
+
+    #[test]
+    fn replica_that_missed_the_rollback_of_a_mirror_is_not_elected() {
+        for (epoch, leader) in [(1, 2), (2 * LeaderEpoch::CLUSTER_GAP, 1)] {
+            let reports = [10, 40].map(|end| LogReport {
+                partition: (Uuid(7), 0),
+                leader_epoch: LeaderEpoch(epoch),
+                condition: LogCondition::Intact,
+                log_start: Offset::ZERO,
+                log_end: Offset(end),
+                high_watermark: Offset(end),
+                epochs: vec![(LeaderEpoch(0), Offset::ZERO)],
+            });
+            let replicas = [(1, &reports[0]), (2, &reports[1])].map(|(node, report)| ReplicaState {
+                node: NodeId(node),
+                presence: Presence::Online,
+                is_witness: node == 1,
+                has_lost_records: false,
+                report: Some(report),
+            });
+            assert_eq!(choose(&replicas, false).unwrap().leader, NodeId(leader));
+        }
+    }
 }
