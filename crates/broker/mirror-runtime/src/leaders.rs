@@ -108,7 +108,10 @@ impl LocalMirror {
         let mut led = Vec::new();
         for directive in &request.replicas {
             let key = (directive.topic_id, directive.partition_index);
-            if let Some(partition) = manager.replicas.partitions.get(key.0, key.1) {
+            // In a cutover, the offset is above records that may be aborted, so compaction keeps its earlier limit.
+            if let Some(partition) =
+                manager.replicas.partitions.get(key.0, key.1).filter(|_| directive.cutover.is_none())
+            {
                 partition.set_rollback_offset(Offset(directive.rollback_offset), directive.has_transactions);
             }
             led.extend(self.leaders.borrow().get(&key).map(|leader| (Rc::clone(leader), directive)));

@@ -24,6 +24,8 @@ pub enum TruncationTarget {
     /// The point at which the log diverges from the leader's. The values are the latest leader epoch that both logs may
     /// contain, and that epoch's end offset on the leader.
     Divergence(LeaderEpoch, Offset),
+    /// The offset to which a failover rolls a mirrored leader back. The earlier records may be the only copy.
+    Rollback(Offset),
     /// Removes all records, and restarts the log at this offset.
     Restart(Offset),
 }
@@ -73,7 +75,7 @@ type CheckpointWriter<'w> = &'w dyn Fn(usize, &str) -> Result<(), DiskError>;
 /// The result of a step for one log, and the checkpoints that must be written before the next step.
 type Step<T> = Result<(T, Vec<&'static str>), ApiError>;
 
-fn truncate_with(truncations: &[Truncation], write: CheckpointWriter<'_>) -> Vec<Result<(), ApiError>> {
+pub(crate) fn truncate_with(truncations: &[Truncation], write: CheckpointWriter<'_>) -> Vec<Result<(), ApiError>> {
     let prepared: Vec<Step<Offset>> =
         truncations.iter().map(|one| prepare(&one.partition, one.leader_epoch, one.target)).collect();
     let offsets = write_checkpoints(truncations, prepared, write);
@@ -88,6 +90,7 @@ fn prepare(partition: &Partition, epoch: LeaderEpoch, target: TruncationTarget) 
     let mut names = if partition.log_end() > Offset::ZERO { vec![RECOVERY_POINT_CHECKPOINT_FILE] } else { Vec::new() };
     match target {
         TruncationTarget::Divergence(shared, end) => Ok((partition.prepare_truncation(epoch, (shared, end))?, names)),
+        TruncationTarget::Rollback(end) => Ok((partition.prepare_truncation(epoch, (LeaderEpoch::NONE, end))?, names)),
         TruncationTarget::Restart(start) => {
             partition.prepare_truncation(epoch, (LeaderEpoch::NONE, Offset::ZERO))?;
             // A stale cleaner offset would mark the records that are replicated next as compacted after a restart.
@@ -100,8 +103,22 @@ fn prepare(partition: &Partition, epoch: LeaderEpoch, target: TruncationTarget) 
 fn truncate(truncation: &Truncation, offset: Offset, write: CheckpointWriter<'_>) -> Step<()> {
     let Truncation { partition, leader_epoch, target } = truncation;
     let before = partition.checkpoints();
+    // Compaction may have removed records in favor of those that a failback discards, or whose transaction it reopens.
+    // Only a new copy brings them back.
+    let compacted_end = partition.cleaner_offset_before_failback(*leader_epoch, offset);
+    let restart = || {
+        let restart = Truncation { target: TruncationTarget::Restart(Offset::ZERO), ..truncation.clone() };
+        truncate_with(&[restart], write).remove(0).map(|()| ((), Vec::new()))
+    };
     match target {
-        TruncationTarget::Divergence(..) => partition.truncate_to(*leader_epoch, offset)?,
+        TruncationTarget::Divergence(..) if offset < compacted_end => return restart(),
+        TruncationTarget::Divergence(..) => {
+            partition.truncate_to(*leader_epoch, offset)?;
+            if partition.open_transactions().iter().any(|open| open.first_offset < compacted_end.0) {
+                return restart();
+            }
+        }
+        TruncationTarget::Rollback(_) => partition.truncate_to(*leader_epoch, offset)?,
         TruncationTarget::Restart(_) => partition.truncate_fully_and_start_at(*leader_epoch, offset)?,
     }
     let after = partition.checkpoints();

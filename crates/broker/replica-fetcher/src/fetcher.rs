@@ -487,8 +487,12 @@ impl Fetcher {
         }
         let (high_watermark, log_start) = (Offset(data.high_watermark), Offset(data.log_start_offset));
         let diverges_at = Some(Offset(data.diverging_epoch.end_offset)).filter(|end| end.0 >= 0);
-        if diverges_at.unwrap_or(position.log_end) == log_start
-            && self.may_diverge_below_leader_start(key, partition, position, log_start)
+        // The leader of a mirrored partition can replace its whole log, so even an in-sync replica may differ below it.
+        let is_replaced =
+            diverges_at == Some(log_start) && position.leader_epoch.is_past_cluster_gap(position.last_epoch);
+        if is_replaced
+            || diverges_at.unwrap_or(position.log_end) == log_start
+                && self.may_diverge_below_leader_start(key, partition, position, log_start)
         {
             return Some(FetchOutcome::RecordsBelowLeaderStart(log_start));
         }

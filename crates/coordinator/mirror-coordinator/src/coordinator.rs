@@ -150,11 +150,11 @@ impl MirrorCoordinator {
                 (true, None) => self.oldest_pending_start(name).or(partition.source_start),
                 (false, _) => partition.source_start,
             };
-            let next_rollback = self.oldest_pending_offset(name, false).unwrap_or(partition.mirrored_end);
             let rollback_offset = match recovery {
-                Some(point) => point.offset,
+                Some(point) if is_stopping => point.offset,
+                Some(point) => point.stable_offset,
                 None if is_stopping || self.stored.recovery_point.is_some() => 0,
-                None => next_rollback,
+                None => self.next_stable_offset(name),
             };
             MirrorReplicaDirective {
                 topic_id: Uuid(partition.topic_id),

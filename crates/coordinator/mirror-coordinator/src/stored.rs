@@ -79,6 +79,8 @@ pub(crate) struct RecoveryPoint {
 pub(crate) struct PartitionRecoveryPoint {
     /// A rollback truncates the log at the first commit marker at or after this offset.
     pub(crate) offset: i64,
+    /// A rollback changes no record below this offset. It is below `offset` if a transaction spans that.
+    pub(crate) stable_offset: i64,
     /// The first offsets of the transactions that must be committed after that truncation.
     pub(crate) commits: Vec<i64>,
     pub(crate) source_start: Option<i64>,

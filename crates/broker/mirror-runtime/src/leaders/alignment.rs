@@ -29,7 +29,7 @@ type Repair = (TruncationTarget, Option<Incident>);
 enum Comparison {
     Same,
     Different,
-    /// Retention or compaction has changed one of the two.
+    /// Retention or compaction has changed one of the two, or only their leader epochs differ.
     Unknown,
     /// The offset is above the source's high watermark.
     Uncommitted,
@@ -95,7 +95,13 @@ impl Alignment<'_> {
         if log.epochs.latest().is_none() || end == Offset::ZERO {
             return Ok((end != source_start).then_some((restart, None)));
         }
-        let Some(common_end) = self.find_divergence(&log, source_start).await? else { return Ok(None) };
+        let Some(common_end) = self.find_divergence(&log, source_start).await? else {
+            // In a failback, the source's cutover cannot have ended a transaction whose records it never had.
+            let is_failback = leader.link.is_failback
+                && last_epoch.is_some_and(|last| self.assignment.source.epoch.is_past_cluster_gap(last));
+            let is_unknown = leader.partition.open_transactions().iter().any(|open| open.last_offset < source_start.0);
+            return Ok((is_failback && is_unknown).then_some((restart, None)));
+        };
         let range = format!("offsets {common_end} to {}", end.plus(-1));
         let incident = Some((format!("removed {range}, which the source does not have"), common_end));
         // A source that has lost much of its log is the disaster that the mirror is for.
@@ -131,6 +137,8 @@ impl Alignment<'_> {
             (Comparison::Same, _) | (Comparison::Unknown, None) => Ok(None),
             (Comparison::Uncommitted, None) => Err("the source's high watermark is below the mirrored records".into()),
             (Comparison::Different, None) => Err(mismatch(&format!("at offset {}", log.log_end.plus(-1)))),
+            // The logs diverged in records that this one has deleted, so the source may not even reach `offset`.
+            (_, Some(offset)) if is_same_topic && offset <= log.log_start => Ok(Some(offset)),
             (_, Some(offset)) => match self.compare_before(log, offset, source_start).await? {
                 Comparison::Same => Ok(Some(offset)),
                 Comparison::Unknown if is_same_topic => Ok(Some(offset)),
@@ -237,7 +245,12 @@ impl Alignment<'_> {
         Ok(if identity(&ours) != identity(&theirs) || theirs.leader_epoch > ours.leader_epoch {
             Comparison::Different
         } else if ours.crc == theirs.crc {
-            Comparison::Same
+            // A producer's retry can put the same batch at the same offset of two logs that have diverged.
+            if (0..ours.leader_epoch.0).contains(&theirs.leader_epoch.0) {
+                Comparison::Unknown
+            } else {
+                Comparison::Same
+            }
         } else if (ours.record_count, ours.attributes) != (theirs.record_count, theirs.attributes)
             || ours.has_delete_horizon()
             || ours.record_count <= ours.last_offset_delta

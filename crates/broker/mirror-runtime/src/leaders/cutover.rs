@@ -8,7 +8,7 @@ use partition::truncation::{Truncation, TruncationTarget, truncate_all};
 use protocol::messages::sync_mirror_replicas_request::{MirrorCutover, MirrorReplicaDirective};
 use record::Batches;
 use std::rc::Rc;
-use types::{LeaderEpoch, Offset, Timestamp};
+use types::{Offset, Timestamp};
 
 const SCAN_CHUNK_BYTES: usize = 1 << 20;
 
@@ -22,7 +22,7 @@ pub(super) async fn advance(manager: &MirrorManager, partitions: &[(Rc<MirrorLea
         let Some(cutover) = directive.cutover.as_ref().filter(|_| is_due) else { continue };
         let ended = match find_truncation(leader, directive, cutover).await {
             Ok(Some(offset)) => {
-                let target = TruncationTarget::Divergence(LeaderEpoch::NONE, offset);
+                let target = TruncationTarget::Rollback(offset);
                 truncations.push(Truncation {
                     partition: leader.partition.clone(),
                     leader_epoch: leader.epoch,
@@ -51,6 +51,9 @@ pub(super) async fn advance(manager: &MirrorManager, partitions: &[(Rc<MirrorLea
 
 /// Returns the offset of the source's first commit marker from the rollback offset on. Earlier records can stay,
 /// because they are not transactional or their transaction is about to be ended.
+///
+/// An earlier offset is returned if compaction has removed it. Another replica may still have that record, and this
+/// leader would not know to end its transaction.
 async fn find_truncation(
     leader: &MirrorLeader,
     directive: &MirrorReplicaDirective,
@@ -60,11 +63,16 @@ async fn find_truncation(
     if !cutover.roll_back || !(directive.has_transactions || log.has_transactions) {
         return Ok(None);
     }
-    let mut next = from.max(log.local_start);
+    let (mut next, is_compacted) = (from.max(log.local_start), leader.partition.configs().0.is_compacted);
     while next < log.log_end {
         let (bytes, before) = (leader.partition.read_internal(next, SCAN_CHUNK_BYTES)?, next);
         for batch in Batches::new(&bytes).map_while(Result::ok) {
             let is_from_source = leader.epoch.is_past_cluster_gap(batch.header.leader_epoch);
+            let has_gap =
+                batch.header.base_offset > next || batch.header.record_count <= batch.header.last_offset_delta;
+            if is_from_source && is_compacted && has_gap {
+                return Ok(Some(next));
+            }
             if is_from_source && batch.transaction_marker().is_some_and(|(_, commits)| commits) {
                 return Ok(Some(batch.header.base_offset));
             }

@@ -97,6 +97,9 @@ pub(super) struct LeaderState {
     caught_up_time: Option<i64>,
     /// The last time at which records were appended to an empty log.
     copy_start_time: i64,
+    /// The source's high watermark when it last returned compacted records. The records that replaced them may be
+    /// anywhere below it, so no recovery point can be. A new leader assumes that of its first response.
+    compacted_source_end: Option<i64>,
     transactions: TransactionTracker,
 }
 
@@ -149,6 +152,7 @@ impl MirrorLeader {
             last_timestamp: -1,
             caught_up_time: None,
             copy_start_time: 0,
+            compacted_source_end: (!partition.configs().0.is_compacted).then_some(0),
             transactions: TransactionTracker::new(partition.log_end().0, partition.open_transactions()),
         };
         Self { partition, epoch, link, state: RefCell::new(state) }
@@ -255,7 +259,7 @@ impl MirrorLeader {
             source_end_offset: state.source_end,
             last_timestamp: state.last_timestamp,
             has_transactions: log.has_transactions,
-            transactions_from: state.transactions.start(),
+            transactions_from: state.transactions.start().max(state.compacted_source_end.unwrap_or(i64::MAX)),
             transactions: state.transactions.fragments().cloned().collect(),
             ..MirrorLeaderStatus::default()
         })
@@ -278,6 +282,9 @@ impl MirrorLeader {
         }
         let (mut state, mut log_end) = (self.state.borrow_mut(), fetch_offset);
         state.source_end = source_end;
+        if checked.has_gap || state.compacted_source_end.is_none() {
+            state.compacted_source_end = Some(source_end);
+        }
         if !checked.bytes.is_empty() {
             if self.partition.is_empty() {
                 state.copy_start_time = now.0;

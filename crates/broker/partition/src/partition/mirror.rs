@@ -149,10 +149,22 @@ impl Partition {
         }
     }
 
-    /// Records that no failover will truncate this replica below `offset`, and whether the partition has ever had a
+    /// Records that no failover will remove or abort a record below `offset`, and whether the partition has ever had a
     /// transaction.
     pub fn set_rollback_offset(&self, offset: Offset, had_transactions: bool) {
         self.lock().rare_mut().rollback_offset = Some((offset, had_transactions));
+    }
+
+    /// Returns the cleaner offset if the records before `end` predate a failback, and zero otherwise. A cutover and a
+    /// failback each add a [`LeaderEpoch::CLUSTER_GAP`] between those records and the leader epoch `epoch`.
+    pub(crate) fn cleaner_offset_before_failback(&self, epoch: LeaderEpoch, end: Offset) -> Offset {
+        let (state, before_failback) = (self.lock(), LeaderEpoch(epoch.0 - LeaderEpoch::CLUSTER_GAP));
+        let retained = state.log.epochs().epoch_for_offset(end.plus(-1)).filter(|_| state.log.config().is_compacted);
+        if retained.is_some_and(|retained| before_failback.is_past_cluster_gap(retained)) {
+            state.log.cleaner_offset()
+        } else {
+            Offset::ZERO
+        }
     }
 
     /// Returns the transactions that have no marker in this log.

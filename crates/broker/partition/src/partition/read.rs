@@ -103,12 +103,13 @@ impl ReadOutcome {
 }
 
 impl LockedPartitionState {
+    /// Returns the last stable offset. An open transaction may have started below the log start offset.
     pub(super) fn last_stable_offset(&self) -> Offset {
         let high_watermark = self.replica.high_watermark();
         self.log
             .producers()
             .first_unstable_offset(high_watermark)
-            .map_or(high_watermark, |first| first.min(high_watermark))
+            .map_or(high_watermark, |first| first.max(self.log.log_start()).min(high_watermark))
     }
 
     fn visible_end_offset(&self, isolation: Isolation) -> Offset {
@@ -160,12 +161,14 @@ impl LockedPartitionState {
         if is_stale || purpose == FetchPurpose::RecordsOnly {
             return HighWatermarkWakeups::default();
         }
-        // The fetch may be a delayed one from a closed connection. The follower's session must then correct it.
-        let is_regressing = offset < known_end || log_start < known_start;
-        let sessions = if is_regressing { self.take_follower_waiters() } else { Vec::new() };
         let before = self.replica.high_watermark();
         self.replica.on_follower_fetch(time, identity, offset);
         let has_deleted = self.replica.on_follower_log_start(identity.node, log_start);
+        // The fetch may be a delayed one from a closed connection. The follower's session must then correct it. A fetch
+        // that was ignored must wake nothing, because it would wake itself each time that it is retried.
+        let recorded = self.replica.follower_offsets(identity.node);
+        let has_regressed = recorded.is_some_and(|(start, end)| end < known_end || start < known_start);
+        let sessions = if has_regressed { self.take_follower_waiters() } else { Vec::new() };
         let mut moved = self.high_watermark_wakeups(before);
         moved.waiters.extend(sessions);
         if has_deleted {
@@ -541,8 +544,10 @@ fn find_diverging_epoch(
     request: &ReadRequest,
 ) -> Result<Option<(LeaderEpoch, Offset)>, ApiError> {
     let requested_epoch = request.last_fetched_epoch;
+    // A mirrored leader that has restarted its log has no record in common with a follower.
+    let is_restarted = state.is_mirrored && request.follower.is_some() && state.log.epochs().latest().is_none();
     match state.epoch_end(requested_epoch) {
-        Some((epoch, end)) if epoch < requested_epoch || end < request.offset => Ok(Some((epoch, end))),
+        Some((epoch, end)) if is_restarted || epoch < requested_epoch || end < request.offset => Ok(Some((epoch, end))),
         Some(_) => Ok(None),
         None => {
             let reason = format!(

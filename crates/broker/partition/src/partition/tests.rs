@@ -5,6 +5,7 @@ mod replica_cleanup;
 use super::append::CommitRequester;
 use super::{CommitGroup, Partition, PartitionEvent, WakeupSignal, log_config};
 use crate::partition::testing::{drain_commits, elect_leader, new_leader_partition, replace_log, sample_batch};
+use crate::truncation::{Truncation, TruncationTarget, truncate_with};
 use config::TopicConfig;
 use log_dirs::{Committer, GroupCommitMember, LAG_MS_MAX};
 use partition_log::{Disk, DiskError, FaultyMemDisk, OffsetCheckpoint, commit_pending_syncs};
@@ -193,6 +194,32 @@ fn deleted_records_remain_until_log_start_is_checkpointed() {
         all[0].on_log_start_checkpointed(0, &OffsetCheckpoint(BTreeMap::from([(all[0].tp.clone(), Offset(1))])));
     assert!(deletion.is_none(), "a few deleted bytes should not cause a segment roll");
     assert_eq!(all[0].log_start_offset(), Offset(1));
+}
+
+/// Returns a partition with four committed records, of which the second belongs to an open transaction.
+fn partition_with_open_transaction() -> Arc<Partition> {
+    let disk = FaultyMemDisk::new(1);
+    disk.create_dir(Path::new("/d")).unwrap();
+    let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
+    let partition = new_leader_partition(&disk, &committer, 0);
+    let (producer_id, producer_epoch) = (types::ProducerId(7), types::ProducerEpoch(0));
+    let options =
+        BatchOptions { producer_id, producer_epoch, base_sequence: 0, transactional: true, ..Default::default() };
+    let mut builder = BatchBuilder::new(options);
+    builder.append(&NewRecord::default());
+    for batch in [sample_batch(), builder.build(), sample_batch(), sample_batch()] {
+        partition.append_internal(&batch, Timestamp(0)).unwrap();
+    }
+    drain_commits(&disk, &committer, &[]);
+    partition
+}
+
+#[test]
+fn last_stable_offset_is_not_below_the_log_start_offset() {
+    let partition = partition_with_open_transaction();
+    partition.delete_records(Some(Offset(3))).unwrap();
+    drop(partition.on_log_start_checkpointed(0, &OffsetCheckpoint([(partition.tp.clone(), Offset(3))].into())));
+    assert_eq!(partition.lock().last_stable_offset(), Offset(3));
 }
 
 /// Segment rolling must not compare record timestamps with the wall clock. Records with old timestamps can be copied
@@ -612,5 +639,28 @@ fn follower_keeps_valid_batches_and_resumes_at_a_corrupt_one() {
         let fetched = [batch_at(0), corrupt, batch_at(2)].concat();
         assert_eq!(append(&fetched), (Err(ErrorCode::CorruptMessage), Offset(1)), "byte {at}");
         assert_eq!(append(&batch_at(1)), (Ok(true), Offset(2)), "byte {at}");
+    }
+}
+
+#[test]
+fn failback_discards_a_log_that_was_compacted_with_the_truncated_records() {
+    let diverged = |end| TruncationTarget::Divergence(LeaderEpoch(0), Offset(end));
+    for (gaps, cleaner_offset, target, expected_end) in [
+        (3, 1, diverged(3), 3),
+        (3, 2, diverged(3), 0),
+        (3, 2, diverged(1), 0),
+        (1, 2, diverged(1), 1),
+        (3, 2, TruncationTarget::Rollback(Offset(1)), 1),
+    ] {
+        let (partition, leader_epoch) =
+            (partition_with_open_transaction(), LeaderEpoch(gaps * LeaderEpoch::CLUSTER_GAP));
+        let overrides = BTreeMap::from([("cleanup.policy".to_owned(), "compact".to_owned())]);
+        let topic = Arc::new(TopicConfig::resolve(&|_| None, &overrides).unwrap());
+        partition.reconfigure(Arc::clone(&topic), log_config(&topic, 86_400_000).into());
+        partition.lock().log.set_cleaner_offset(Offset(cleaner_offset));
+        elect_leader(&partition, 2, leader_epoch.0, (2, 2));
+        let truncation = Truncation { partition: Arc::clone(&partition), leader_epoch, target };
+        assert_eq!(truncate_with(&[truncation], &|_, _| Ok(())), [Ok(())]);
+        assert_eq!(partition.log_end(), Offset(expected_end), "{gaps}, {cleaner_offset}, {target:?}");
     }
 }

@@ -33,6 +33,11 @@ impl PendingSample {
         self.sample.partitions.keys().find(|name| !self.fragments.contains_key(*name))
     }
 
+    /// Returns the first offset of the transactions that overlap the sample in a partition.
+    fn first_unstable_offset(&self, name: &PartitionName) -> Option<i64> {
+        self.fragments.get(name)?.iter().map(|fragment| fragment.first_offset).min()
+    }
+
     fn cut(&self) -> Result<Cut, String> {
         let sample = &self.sample;
         let active = self.fragments.iter().filter(|(_, fragments)| !fragments.is_empty());
@@ -127,6 +132,14 @@ impl MirrorCoordinator {
         samples.filter_map(|pending| pending.sample.partitions.get(name)?.ends.first().copied()).min()
     }
 
+    /// Returns the offset below which no future recovery point changes a record of the partition.
+    pub(super) fn next_stable_offset(&self, name: &PartitionName) -> i64 {
+        let Some(leader) = self.leaders.get(name) else { return 0 };
+        let sampled = self.pending.iter().filter_map(|pending| pending.first_unstable_offset(name));
+        let unstable = sampled.chain(leader.transactions.iter().map(|fragment| fragment.first_offset));
+        unstable.fold(self.oldest_pending_offset(name, false).unwrap_or(leader.mirrored_end_offset), i64::min)
+    }
+
     pub(super) fn advance_recovery_point(&mut self) {
         for mut pending in std::mem::take(&mut self.pending) {
             if !self.collect_fragments(&mut pending) {
@@ -138,7 +151,7 @@ impl MirrorCoordinator {
             }
             self.pending.clear();
             match pending.cut() {
-                Ok(cut) => self.set_recovery_point(pending.sample, cut),
+                Ok(cut) => self.set_recovery_point(pending, cut),
                 Err(reason) => self.undecided = Some(reason),
             }
         }
@@ -160,7 +173,8 @@ impl MirrorCoordinator {
         true
     }
 
-    fn set_recovery_point(&mut self, sample: SourceSample, (mut cuts, has_exact_groups): Cut) {
+    fn set_recovery_point(&mut self, pending: PendingSample, (mut cuts, has_exact_groups): Cut) {
+        let sample = &pending.sample;
         self.undecided = None;
         let is_better = |point: &RecoveryPoint| {
             point.has_exact_groups
@@ -176,11 +190,14 @@ impl MirrorCoordinator {
             let offset = sampled.and_then(|sampled| sampled.end()).unwrap_or(partition.mirrored_end);
             let PartitionCut { offset, commits } =
                 cuts.remove(name).unwrap_or(PartitionCut { offset, commits: Vec::new() });
-            let source_start = sampled.and_then(|sampled| sampled.start);
+            let stable_offset = pending.first_unstable_offset(name).map_or(offset, |first| first.min(offset));
+            // A replica that started inside a transaction would not know its first offset.
+            let source_start = sampled.and_then(|sampled| sampled.start).map(|start| start.min(stable_offset));
             let is_covered = sampled.is_some() || sample.deleted_topics.contains(&name.0);
-            partition.recovery = is_covered.then_some(PartitionRecoveryPoint { offset, commits, source_start });
+            partition.recovery =
+                is_covered.then_some(PartitionRecoveryPoint { offset, stable_offset, commits, source_start });
         }
-        let SourceSample { time, groups, .. } = sample;
+        let SourceSample { time, groups, .. } = pending.sample;
         self.stored.recovery_point = Some(RecoveryPoint { time, outdated_ms: 0, groups, has_exact_groups });
     }
 

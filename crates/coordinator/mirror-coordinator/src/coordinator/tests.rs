@@ -4,7 +4,7 @@ use super::MirrorCoordinator;
 use crate::stored::StoredPartition;
 use crate::{GroupOffset, GroupOffsets, SampledPartition, SourceSample, StoredMirror};
 use metadata::Mirror;
-use protocol::messages::sync_mirror_replicas_response::MirrorLeaderStatus;
+use protocol::messages::sync_mirror_replicas_response::{MirrorLeaderStatus, TransactionFragment};
 use protocol::mirror::{CutoverKind, MirrorState};
 use types::Uuid;
 
@@ -153,4 +153,18 @@ fn truncation_below_the_recovery_point_discards_it() {
     (reports[0].last_incident, reports[0].truncation_offset) = ("removed".into(), 9);
     assert_eq!(cycle(coordinator, None, reports.clone()), None);
     assert_eq!(cycle(coordinator, Some(sample(2, 10)), reports), Some(2));
+}
+
+#[test]
+fn compaction_stays_below_a_transaction_that_a_rollback_would_abort() {
+    let (coordinator, mut spanned) = (&mut new_coordinator(), sample(1, 10));
+    spanned.ongoing = vec![[7].into(); 2];
+    spanned.partitions.values_mut().for_each(|partition| partition.ends.push(10));
+    let mut reports = leaders([20, 9]);
+    let (producer_id, first_offset, last_offset, marker_offset) = (7, 4, 12, 15);
+    let fragment = TransactionFragment { producer_id, first_offset, last_offset, marker_offset, ..Default::default() };
+    reports[0].transactions.push(fragment);
+    assert_eq!((cycle(coordinator, Some(spanned), reports), directive(coordinator).0), (None, 4));
+    assert_eq!((cycle(coordinator, None, leaders([20, 9])), directive(coordinator).0), (None, 4));
+    assert_eq!((cycle(coordinator, None, leaders([20, 10])), directive(coordinator).0), (Some(1), 4));
 }

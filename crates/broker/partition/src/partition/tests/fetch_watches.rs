@@ -100,6 +100,17 @@ fn delayed_fetch_from_a_closed_connection_makes_the_session_read_again() {
 }
 
 #[test]
+fn fetch_from_before_a_followers_restart_does_not_wake_itself() {
+    let leader = Fixture::new();
+    leader.read(0, Some(FetchPurpose::Standard), Some(&leader.signal));
+    // The restarted follower has a record that this leader has since rolled back.
+    let restarted = FollowerIdentity { node: NodeId(2), broker_epoch: BrokerEpoch(2) };
+    leader.partition.lock().replica.on_follower_fetch(MonotonicTime(0), restarted, Offset(1));
+    leader.read(0, Some(FetchPurpose::Standard), Some(&leader.signal));
+    assert!(leader.signal.take_changed_tokens().is_empty());
+}
+
+#[test]
 fn finished_fetches_leave_no_waiters_behind() {
     let leader = Fixture::new();
     for _ in 0..10 {

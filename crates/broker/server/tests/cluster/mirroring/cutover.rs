@@ -187,6 +187,46 @@ async fn failback_copies_only_the_difference() {
 }
 
 #[tokio::test]
+async fn failback_replaces_a_log_that_has_deleted_all_common_records() {
+    let (mut first, second) = mirrored_pair("mirror-failback-deleted", 1).await;
+    second.cut_over(CutoverKind::RecoveryPoint).await;
+    first.produce("t", 10..20).await;
+    first.cluster.kill(1).await;
+    first.cluster.start_node(1);
+    // With this much data, the deletion removes the segment, and with it the common leader epoch.
+    let (producer, value) = (first.producer().await, vec![b'0'; 256 << 10]);
+    for _ in 20..30 {
+        let record = ProducerRecord { value: Some(&value), ..ProducerRecord::default() };
+        producer.send("t", &record).await.unwrap().wait().await.unwrap();
+    }
+    first.admin.delete_records("t", 0, 30).await.unwrap();
+    wait_until("the segment is deleted", async || !first.cluster.log_dir(1).join(FIRST_SEGMENT).exists()).await;
+    second.produce("t", 100..105).await;
+
+    first.mirror_from(&second, &[("failback", "true")]).await;
+    first.wait_for_offset("t", 15).await;
+    first.assert_values("t", (0..10).chain(100..105)).await;
+}
+
+#[tokio::test]
+async fn followers_discard_a_drill_below_the_log_start_of_the_source() {
+    let (source, standby) = mirrored_pair("mirror-drill-deleted", 3).await;
+    standby.cut_over(CutoverKind::RecoveryPoint).await;
+    for value in 100..110 {
+        standby.produce("t", value..value + 1).await;
+    }
+    source.produce("t", 10..15).await;
+    source.admin.delete_records("t", 0, 15).await.unwrap();
+
+    standby.change(MirrorChange::Delete { delete_topics: false }).await;
+    standby.mirror_from(&source, &[("failback", "discard-cutover")]).await;
+    standby.wait_for_offset("t", 15).await;
+    source.produce("t", 15..30).await;
+    standby.wait_for_offset("t", 30).await;
+    standby.assert_values("t", 15..30).await;
+}
+
+#[tokio::test]
 async fn tiered_topic_is_mirrored_into_tiered_storage() {
     let stores =
         ["mirror-store-1", "mirror-store-2"].map(|name| TempDir::new_in(Path::new(env!("CARGO_TARGET_TMPDIR")), name));
