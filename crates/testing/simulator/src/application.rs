@@ -5,6 +5,8 @@
 
 mod verifier;
 
+pub(crate) use verifier::retry_until_ok;
+
 use crate::machine::CLIENT_PORT;
 use crate::machine::peers::{ProcessScopedTransport, SimNetwork};
 use crate::model::EventCounts;
@@ -12,6 +14,7 @@ use crate::negative_controls::InjectedBug;
 use crate::options::{Options, RngSubsystem, subsystem_rng};
 use crate::trace::Trace;
 use client::{Client, ClientOptions};
+use network::PeerTransport;
 use std::cell::RefCell;
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -46,7 +49,7 @@ fn count_words(builder: &StreamsBuilder) {
 }
 
 /// A simulated process and its result. Dropping it kills the process.
-struct SimProcess<T> {
+pub(crate) struct SimProcess<T> {
     tasks: LocalSet,
     result: Rc<RefCell<Option<T>>>,
     /// Requests a graceful shutdown.
@@ -56,22 +59,30 @@ struct SimProcess<T> {
 }
 
 impl<T: 'static> SimProcess<T> {
-    /// Connects to the cluster, retrying until it responds, and then runs `main_fn`.
+    /// Starts a process of the streams application on `machine`.
     fn start<F: Future<Output = T> + 'static>(
         between: &SimNetwork,
         machine: usize,
         main_fn: impl FnOnce(Client, watch::Receiver<bool>) -> F + 'static,
     ) -> SimProcess<T> {
+        let bootstrap = format!("127.0.0.1:{CLIENT_PORT}");
+        SimProcess::connect(between.app_transport(machine), bootstrap, ClientOptions::default(), main_fn)
+    }
+
+    /// Connects to a cluster, retrying until it responds, and then runs `main_fn`.
+    pub(crate) fn connect<F: Future<Output = T> + 'static>(
+        transport: Arc<dyn PeerTransport>,
+        bootstrap: String,
+        mut options: ClientOptions,
+        main_fn: impl FnOnce(Client, watch::Receiver<bool>) -> F + 'static,
+    ) -> SimProcess<T> {
         let (tasks, result, alive) = (LocalSet::new(), Rc::new(RefCell::new(None)), Arc::new(()));
-        let mut options = ClientOptions::default();
-        options.channel.peer_transport = Some(Arc::new(ProcessScopedTransport {
-            inner: between.app_transport(machine),
-            process: Arc::downgrade(&alive),
-        }));
+        options.channel.peer_transport =
+            Some(Arc::new(ProcessScopedTransport { inner: transport, process: Arc::downgrade(&alive) }));
         let ((stop_signal, stops), ended) = (watch::channel(false), Rc::clone(&result));
         tasks.spawn_local(async move {
             let client = loop {
-                match Client::connect(&format!("127.0.0.1:{CLIENT_PORT}"), options.clone()).await {
+                match Client::connect(&bootstrap, options.clone()).await {
                     Ok(client) => break client,
                     Err(_) => tokio::time::sleep(RETRY_BACKOFF).await,
                 }
@@ -83,7 +94,7 @@ impl<T: 'static> SimProcess<T> {
 
     /// Polls the process's tasks. The first call after the process has finished returns its result; all other calls
     /// return `None`.
-    fn poll(&mut self) -> Option<T> {
+    pub(crate) fn poll(&mut self) -> Option<T> {
         let _all_done = Pin::new(&mut self.tasks).poll(&mut Context::from_waker(Waker::noop()));
         self.result.take()
     }

@@ -1,6 +1,8 @@
 //! Checks that the simulator detects a deliberately injected bug.
 
-use crate::negative_controls::{InjectedBug, STREAMS_INJECTED_BUGS, TIERED_STORAGE_INJECTED_BUGS};
+use crate::negative_controls::{
+    InjectedBug, MIRROR_INJECTED_BUGS, STREAMS_INJECTED_BUGS, TIERED_STORAGE_INJECTED_BUGS,
+};
 use crate::options::{Degradation, Options};
 use crate::world::{RunOutcome, run};
 use std::ops::Range;
@@ -13,6 +15,7 @@ pub fn find_detecting_seed(control: InjectedBug, mut seeds: Range<u64>, steps: u
         let options = match control.required_node_count() {
             _ if TIERED_STORAGE_INJECTED_BUGS.contains(&control) => Options::for_tiered_storage(seed, steps, 1),
             _ if STREAMS_INJECTED_BUGS.contains(&control) => Options::for_streams_app(seed, steps, 1),
+            _ if MIRROR_INJECTED_BUGS.contains(&control) => Options::for_mirror(seed, steps),
             1 => Options::new(seed, steps),
             nodes => Options::for_cluster(seed, steps, nodes),
         };

@@ -17,7 +17,7 @@ pub(crate) use member::{Member, SimOffsetCommitter, fetch_offsets};
 pub(crate) use producer::Producer;
 pub(crate) use replica_mover::SimReplicaMover;
 pub(crate) use share_consumer::{SHARE_GROUP, SimShareConsumer};
-pub(crate) use txn_producer::SimTxnProducer;
+pub(crate) use txn_producer::{NUMBER_HEADER, SimTxnProducer};
 
 use crate::model::ExpectedStateModel;
 use crate::negative_controls::InjectedBug;

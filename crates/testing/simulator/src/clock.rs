@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use types::{Clock, MonotonicTime, Timestamp};
 
 /// The wall clock time at which every simulation starts: 2026-01-01T00:00:00Z.
-const START_TIME_MS: i64 = 1_767_225_600_000;
+pub(crate) const START_TIME_MS: i64 = 1_767_225_600_000;
 
 /// The clock of a simulated machine, or of all clients.
 #[derive(Debug, Default)]

@@ -11,6 +11,7 @@ use crate::negative_controls::InjectedBug;
 use crate::options::{Degradation, Options, RngSubsystem, instance_rng};
 use config::{NodeConfig, Properties};
 use metadata::MetadataVersion;
+use network::PeerTransport;
 use partition_log::{Disk, FaultyMemDisk, MetaProperties};
 use record::control::{Voter, VoterEndpoint, Voters};
 use server::{NetworkMode, NodeEnvironment, PeerConnections, SequentialExecutor, SteppedNode, TieredStorageDeps};
@@ -19,7 +20,7 @@ use std::path::Path;
 use std::sync::Arc;
 use types::{Clock, MonotonicTime, NodeId, Offset, SeededRng, Timestamp, Uuid};
 
-const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
+const CLUSTER_IDS: [&str; 2] = ["4L6g3nShT-eMCtK--X86sw", "c2Vjb25kLWNsdXN0ZXItMg"];
 /// The size in bytes of each of the two regions of the write-ahead log file, in cluster runs. The size is small so that
 /// a region occasionally fills up.
 const WAL_REGION_BYTES: u64 = 1 << 20;
@@ -56,6 +57,7 @@ pub(crate) struct Machine {
     /// If a controlled shutdown is in progress, the time at which this node stops waiting for the other nodes.
     pub(crate) shutdown_deadline: Option<MonotonicTime>,
     pub(crate) clock: Arc<SimClock>,
+    cluster_id: &'static str,
     is_standalone: bool,
     partition_dirs_per_step: NonZeroUsize,
     partition_changes_per_batch: usize,
@@ -69,6 +71,7 @@ pub(crate) struct Machine {
     missing_dir_rng: SeededRng,
     /// The object store and connections for tiered storage.
     tiered_storage_deps: Option<TieredStorageDeps>,
+    mirror_transport: Option<Arc<dyn PeerTransport>>,
     /// A token that is dropped when the node's simulated process exits, so that holders of a weak reference can detect
     /// the exit.
     process: Arc<()>,
@@ -82,6 +85,7 @@ impl Machine {
         clock: Arc<SimClock>,
         peer_connections: PeerConnections,
         tiered_storage_deps: Option<TieredStorageDeps>,
+        mirror_transport: Option<Arc<dyn PeerTransport>>,
     ) -> Result<Machine, String> {
         let generator = |subject| instance_rng(options.seed, subject, at as u64);
         let disk = FaultyMemDisk::new(generator(RngSubsystem::Disk).next_u64());
@@ -89,10 +93,15 @@ impl Machine {
         let dirs: &[&str] = if rng.below(3) == 0 { &["/d1", "/d2"] } else { &["/d1"] };
         let is_founder =
             options.nodes == 1 || (options.has_dynamic_quorum() && at == options.controller_indexes().start);
-        let directory = format_storage(&disk, dirs, clock.wall_time(), at, is_founder, &mut rng)?;
+        let cluster_id = CLUSTER_IDS[options.cluster_of(at)];
+        let directory = format_storage(&disk, dirs, cluster_id, clock.wall_time(), at, is_founder, &mut rng)?;
         let mut properties = node_properties(dirs, options, &mut rng);
         set_roles_and_listeners(&mut properties, at, options);
         set_degradation_properties(&mut properties, options);
+        if options.mirror {
+            properties.set("auto.create.topics.enable", "false");
+            properties.set("thalweg.unclean.recovery.timeout.ms", "200");
+        }
         if options.has_balancer() {
             properties.set("thalweg.balancer.enable", "true");
             properties.set("thalweg.balancer.interval.ms", "100");
@@ -108,6 +117,7 @@ impl Machine {
             disk_faults_at_start: 0,
             is_powered_off: false,
             shutdown_deadline: None,
+            cluster_id,
             is_standalone: options.nodes == 1,
             // In every other cluster run, defer the creation and deletion of all topics with several partitions.
             partition_dirs_per_step: match options.nodes > 1 && options.seed % 2 == 1 {
@@ -123,8 +133,14 @@ impl Machine {
             is_missing_log_dir: false,
             missing_dir_rng: generator(RngSubsystem::MissingLogDirs),
             tiered_storage_deps,
+            mirror_transport,
             process: Arc::default(),
         })
+    }
+
+    /// Returns the client listener port of a machine.
+    pub(crate) fn client_port(at: usize) -> u16 {
+        Machine::controller_port(at) - CONTROLLER_PORT + CLIENT_PORT
     }
 
     /// Returns the controller listener port of a machine.
@@ -158,16 +174,18 @@ impl Machine {
             erase_vote(&self.disk).map_err(|error| error.to_string())?;
         }
         self.process = Arc::default();
-        let tiered_storage =
-            self.tiered_storage_deps.clone().map(|TieredStorageDeps { object_store, transport: inner }| {
-                let transport = Arc::new(ProcessScopedTransport { inner, process: Arc::downgrade(&self.process) });
-                TieredStorageDeps { object_store, transport }
-            });
+        let scoped = |inner| -> Arc<dyn PeerTransport> {
+            Arc::new(ProcessScopedTransport { inner, process: Arc::downgrade(&self.process) })
+        };
+        let tiered_storage = self
+            .tiered_storage_deps
+            .clone()
+            .map(|deps| TieredStorageDeps { transport: scoped(deps.transport), ..deps });
         let environment = NodeEnvironment {
             clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
             disk,
             network: NetworkMode::Frames,
-            mirror_transport: None,
+            mirror_transport: self.mirror_transport.clone().map(scoped),
             startup_runner: Arc::new(SequentialExecutor),
             partition_dirs_per_step: self.partition_dirs_per_step,
             peer_connections: Some(self.peer_connections.clone()),
@@ -242,7 +260,8 @@ impl Machine {
         self.kill();
         self.disk = FaultyMemDisk::new(self.seed_rng.next_u64());
         let dirs: Vec<&str> = self.properties.get("log.dirs").unwrap_or_default().split(',').collect();
-        self.directory = format_storage(&self.disk, &dirs, self.clock.wall_time(), at, false, &mut self.seed_rng)?;
+        self.directory =
+            format_storage(&self.disk, &dirs, self.cluster_id, self.clock.wall_time(), at, false, &mut self.seed_rng)?;
         self.was_wiped = true;
         Ok(())
     }
@@ -374,7 +393,7 @@ fn set_streams_properties(properties: &mut Properties, mut between: impl FnMut(u
 /// that elections occur in every run.
 fn set_roles_and_listeners(properties: &mut Properties, at: usize, options: &Options) {
     let controllers = Machine::controller_port(at);
-    let clients = controllers - CONTROLLER_PORT + CLIENT_PORT;
+    let clients = Machine::client_port(at);
     properties.set("node.id", (at + 1).to_string());
     let roles = [
         options.broker_indexes().contains(&at).then(|| ("broker", format!("PLAINTEXT://127.0.0.1:{clients}"))),
@@ -395,8 +414,8 @@ fn set_roles_and_listeners(properties: &mut Properties, at: usize, options: &Opt
         properties.set("controller.quorum.bootstrap.servers", all.join(","));
         properties.set("controller.quorum.auto.join.enable", "true");
     } else {
-        let voters: Vec<String> =
-            options.controller_indexes().map(|at| format!("{}@{}", at + 1, address(at))).collect();
+        let voters = options.controller_indexes().filter(|voter| options.cluster_of(*voter) == options.cluster_of(at));
+        let voters: Vec<String> = voters.map(|at| format!("{}@{}", at + 1, address(at))).collect();
         properties.set("controller.quorum.voters", voters.join(","));
     }
     for (name, value) in [
@@ -431,6 +450,7 @@ fn set_roles_and_listeners(properties: &mut Properties, at: usize, options: &Opt
 fn format_storage(
     disk: &FaultyMemDisk,
     dirs: &[&str],
+    cluster_id: &str,
     now: Timestamp,
     at: usize,
     is_founder: bool,
@@ -457,7 +477,7 @@ fn format_storage(
             let written = raft_runtime::write_bootstrap(disk, dir, now, &levels, voters.as_ref());
             written.map_err(|error| error.to_string())?;
         }
-        let meta = MetaProperties { cluster_id: CLUSTER_ID.into(), node_id, directory_id: Some(directory_id) };
+        let meta = MetaProperties { cluster_id: cluster_id.into(), node_id, directory_id: Some(directory_id) };
         meta.store(disk, dir).map_err(|error| error.to_string())?;
     }
     Ok(ids[0])

@@ -5,14 +5,14 @@
 use std::process::ExitCode;
 use std::time::Instant;
 use thalweg_simulator::{
-    CLUSTER_INJECTED_BUGS, Degradation, InjectedBug, Options, SINGLE_NODE_INJECTED_BUGS, STREAMS_INJECTED_BUGS,
-    TIERED_STORAGE_INJECTED_BUGS, find_detecting_seed, run, shrink,
+    CLUSTER_INJECTED_BUGS, Degradation, InjectedBug, MIRROR_INJECTED_BUGS, Options, SINGLE_NODE_INJECTED_BUGS,
+    STREAMS_INJECTED_BUGS, TIERED_STORAGE_INJECTED_BUGS, find_detecting_seed, run, shrink,
 };
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const USAGE: &str = "usage: sim [--seed N] [--first N] [--seeds K] [--steps M] [--roles | [--nodes N] [--tiered-storage | --streams]] [--all] [--disk-errors] [--slow-links] [--slow-disks] [--full-disks] [--corrupt-replicas] [--long-absences] [--no-shrink] [--log] [--logs PARTITION] [--controls [--control NAME]]";
+const USAGE: &str = "usage: sim [--seed N] [--first N] [--seeds K] [--steps M] [--mirror | --roles | [--nodes N] [--tiered-storage | --streams]] [--all] [--disk-errors] [--slow-links] [--slow-disks] [--full-disks] [--corrupt-replicas] [--long-absences] [--no-shrink] [--log] [--logs PARTITION] [--controls [--control NAME]]";
 
 struct Args {
     first_seed: u64,
@@ -32,6 +32,8 @@ struct Args {
     tiered_storage: bool,
     /// Run a streams application instead of the simulated clients.
     streams: bool,
+    /// Run two clusters with a mirror.
+    mirror: bool,
     /// If set, only the deliberately injected bug with this name is tested.
     control: Option<String>,
     /// The partition whose logs are printed when a run fails.
@@ -42,6 +44,9 @@ impl Args {
     /// Returns the number of simulation steps per run. The default is the same as in the tests, so that a seed that
     /// failed in a test also fails on the command line.
     fn step_count(&self) -> u64 {
+        if self.mirror {
+            return self.steps.unwrap_or(Options::DEFAULT_MIRROR_STEPS);
+        }
         let cluster_steps = Options::DEFAULT_CLUSTER_STEPS * Options::step_factor(self.nodes as usize);
         self.steps.unwrap_or(if self.is_cluster() { cluster_steps } else { Options::DEFAULT_STEPS })
     }
@@ -66,6 +71,7 @@ fn parse_args() -> Result<Args, String> {
         split_roles: false,
         tiered_storage: false,
         streams: false,
+        mirror: false,
         control: None,
         logs: None,
     };
@@ -86,6 +92,7 @@ fn parse_args() -> Result<Args, String> {
             "--roles" => args.split_roles = true,
             "--tiered-storage" => args.tiered_storage = true,
             "--streams" => args.streams = true,
+            "--mirror" => args.mirror = true,
             "--controls" => args.negative_controls = true,
             "--no-shrink" => args.no_shrink = true,
             "--all" => args.keep_going = true,
@@ -99,6 +106,9 @@ fn parse_args() -> Result<Args, String> {
                 args.degradations.push(kind.ok_or_else(|| format!("unknown argument `{word}`; {USAGE}"))?);
             }
         }
+    }
+    if args.mirror && (args.is_cluster() || args.tiered_storage || args.streams || args.disk_errors) {
+        return Err("--mirror excludes --nodes, --roles, --tiered-storage, --streams and --disk-errors".to_owned());
     }
     if args.split_roles && (args.nodes > 1 || args.tiered_storage || args.streams || args.negative_controls) {
         return Err(
@@ -132,6 +142,7 @@ fn run_seeds(args: &Args) -> Result<(), String> {
     let mut seen = thalweg_simulator::EventCounts::default();
     for seed in args.first_seed..args.first_seed + args.seed_count {
         let mut options = match args.nodes {
+            _ if args.mirror => Options::for_mirror(seed, args.step_count()),
             _ if args.split_roles => Options::with_split_roles(seed, args.step_count()),
             nodes if args.tiered_storage => Options::for_tiered_storage(seed, args.step_count(), nodes as usize),
             nodes if args.streams => Options::for_streams_app(seed, args.step_count(), nodes as usize),
@@ -184,6 +195,7 @@ fn run_negative_controls(args: &Args) -> Result<(), String> {
     let controls: &[InjectedBug] = match args.nodes {
         _ if args.tiered_storage => &TIERED_STORAGE_INJECTED_BUGS,
         _ if args.streams => &STREAMS_INJECTED_BUGS,
+        _ if args.mirror => &MIRROR_INJECTED_BUGS,
         1 => &SINGLE_NODE_INJECTED_BUGS,
         _ => &CLUSTER_INJECTED_BUGS,
     };

@@ -211,6 +211,44 @@ pub struct EventCounts {
     pub repaired_replicas: u64,
     /// Episodes after which the node had to be back in sync within a time limit.
     pub checked_recoveries: u64,
+    /// Batches that a mirror had copied at its cutover.
+    pub mirrored_batches: u64,
+    /// Commit markers among the mirrored batches.
+    pub mirrored_commits: u64,
+    /// Mirrored commit markers that kept their producer's epoch, as before KIP-890.
+    pub mirrored_commits_without_epoch_bump: u64,
+    /// Writes that a mirrored topic rejected.
+    pub rejected_writes: u64,
+    /// Brokers that were cut off from their own cluster, but not from the other one.
+    pub isolated_brokers: u64,
+    /// Mirrored partitions that skipped records which the source had deleted.
+    pub overtaken_partitions: u64,
+    /// Mirrored partitions that were truncated after an unclean election at the source.
+    pub unclean_truncations: u64,
+    /// Promotions of a mirror, including those of failbacks.
+    pub promotions: u64,
+    /// Failovers of a mirror.
+    pub failovers: u64,
+    /// Failovers that reported exact group offsets.
+    pub exact_failovers: u64,
+    /// Failovers that reported no recovery point.
+    pub failovers_without_recovery_point: u64,
+    /// Partitions that a failover truncated.
+    pub rollbacks: u64,
+    /// Commit markers that a cutover added.
+    pub cutover_commits: u64,
+    /// Abort markers that a cutover added.
+    pub cutover_aborts: u64,
+    /// New leaders of mirrored partitions while their mirror was stopping.
+    pub cutover_leader_changes: u64,
+    /// New mirror coordinators while a mirror was stopping.
+    pub cutover_coordinator_changes: u64,
+    /// Producer IDs that wrote to the same partition on both clusters.
+    pub producer_id_collisions: u64,
+    /// Completed failbacks.
+    pub failbacks: u64,
+    /// Partitions that a failback truncated.
+    pub failback_truncations: u64,
     /// Coverage of scenarios that have caused data loss in other systems. Only counted in a cluster.
     pub scenario_counts: ScenarioCounts,
 }
@@ -229,7 +267,7 @@ impl EventCounts {
         self.power_losses + self.recovery_power_losses + self.kills + self.clean_stops
     }
 
-    fn counters_mut(&mut self) -> [&mut u64; 52] {
+    fn counters_mut(&mut self) -> [&mut u64; 71] {
         /// Builds an array of the given fields. Destructures `EventCounts`, so that compilation fails if a field is
         /// left out.
         macro_rules! all {
@@ -245,6 +283,10 @@ impl EventCounts {
             store_faults counted streams_instance_exits checked_records clock_skews false_exit_notifications reappended_record_partitions late_responses
             slow_links slow_fetches_stored slow_syncs hung_disks hung_disk_failovers acked_during_hangs full_disks full_disk_rejections
             long_absences compactions_during_absences corrupted_replicas corrupted_leaders corruptions_in_outages repaired_replicas checked_recoveries
+            mirrored_batches mirrored_commits mirrored_commits_without_epoch_bump rejected_writes isolated_brokers
+            overtaken_partitions unclean_truncations promotions failovers exact_failovers
+            failovers_without_recovery_point rollbacks cutover_commits cutover_aborts cutover_leader_changes
+            cutover_coordinator_changes producer_id_collisions failbacks failback_truncations
         }
     }
 }
@@ -339,7 +381,7 @@ impl ExpectedStateModel {
         self.replicas.leader_epoch(key)
     }
 
-    fn check_offset_order(&mut self, view: &PartitionView) {
+    pub(crate) fn check_offset_order(&mut self, view: &PartitionView) {
         let PartitionView { log_start, last_stable_offset, high_watermark, log_end, recovery_point, .. } = view;
         let in_order = log_start <= last_stable_offset
             && last_stable_offset <= high_watermark

@@ -76,6 +76,8 @@ pub enum InjectedBug {
     UploadsNotPersisted,
     /// A streams application commits its output and its offsets separately.
     OffsetsCommittedSeparately,
+    /// A mirror fails over without rolling back to its recovery point.
+    FailoverKeepsAll,
 }
 
 /// The negative controls (injected bugs) that a single-node run can detect.
@@ -116,6 +118,9 @@ pub const TIERED_STORAGE_INJECTED_BUGS: [InjectedBug; 1] = [InjectedBug::Uploads
 
 /// The negative controls (injected bugs) that only a run with a streams application can detect.
 pub const STREAMS_INJECTED_BUGS: [InjectedBug; 1] = [InjectedBug::OffsetsCommittedSeparately];
+
+/// The negative controls (injected bugs) that only a run with a mirror can detect.
+pub const MIRROR_INJECTED_BUGS: [InjectedBug; 1] = [InjectedBug::FailoverKeepsAll];
 
 impl InjectedBug {
     /// Returns the number of nodes needed to detect this injected bug.

@@ -17,6 +17,9 @@ const SMALL_CLUSTER_NODES_MAX: usize = 5;
 /// The number of nodes that take about as many steps per simulated second as a small cluster with its clients.
 const NODES_PER_STEP_FACTOR: usize = 6;
 
+/// The number of nodes in each of the two clusters of a run with a mirror.
+pub(crate) const MIRROR_CLUSTER_NODES: usize = 3;
+
 /// One in this many cluster runs has episodes of any given [`Degradation`].
 const RUNS_PER_DEGRADATION: u64 = 10;
 
@@ -155,6 +158,8 @@ pub struct Options {
     pub tiered_storage: bool,
     /// Whether a streams application runs against the cluster.
     pub streams: bool,
+    /// Whether the nodes form two clusters, of which one mirrors the other.
+    pub mirror: bool,
     /// The bug to inject, if any, to check that the simulator detects it.
     pub control: Option<InjectedBug>,
     /// A partition, such as `alpha-0`, whose replica states and logs are printed at the end.
@@ -167,6 +172,8 @@ impl Options {
     /// The default number of steps for a cluster run. Most steps go to messages between nodes, so a shorter run would
     /// end before the clients have read a committed transaction.
     pub const DEFAULT_CLUSTER_STEPS: u64 = 20_000;
+    /// The default for the most steps for which a mirror runs before its cutover.
+    pub const DEFAULT_MIRROR_STEPS: u64 = 150_000;
 
     /// Returns the options for a single-node run.
     #[must_use]
@@ -183,6 +190,7 @@ impl Options {
             clients,
             tiered_storage: false,
             streams: false,
+            mirror: false,
             control: None,
             logs: None,
         }
@@ -240,6 +248,25 @@ impl Options {
         Options { streams: true, clients: 0, ..Options::for_cluster(seed, steps, nodes) }.with_degradations([])
     }
 
+    /// Returns the options for a run with two clusters and a mirror, which has its own clients and no disk errors.
+    #[must_use]
+    pub fn for_mirror(seed: u64, steps: u64) -> Options {
+        let mut options = Options::for_cluster(seed, steps, MIRROR_CLUSTER_NODES).with_degradations([]);
+        options.faults.disk_errors = false;
+        Options { mirror: true, nodes: 2 * MIRROR_CLUSTER_NODES, clients: 0, ..options }
+    }
+
+    /// Returns the indexes of the machines of each cluster.
+    pub(crate) fn clusters(&self) -> impl Iterator<Item = Range<usize>> {
+        let size = if self.mirror { MIRROR_CLUSTER_NODES } else { self.nodes };
+        (0..self.nodes).step_by(size).map(move |first| first..first + size)
+    }
+
+    /// Returns the number of the cluster that machine `at` belongs to.
+    pub(crate) fn cluster_of(&self, at: usize) -> usize {
+        if self.mirror { at / MIRROR_CLUSTER_NODES } else { 0 }
+    }
+
     /// Returns the indexes of the machines that run a broker.
     pub(crate) fn broker_indexes(&self) -> Range<usize> {
         0..self.nodes - self.controller_only_nodes
@@ -271,7 +298,7 @@ impl Options {
     /// Returns whether the run uses a dynamic quorum, in which the first controller starts as the only voter and the
     /// other controllers join later. One third of the cluster runs do; two thirds use a static voter set.
     pub(crate) fn has_dynamic_quorum(&self) -> bool {
-        self.nodes > 1 && self.seed % 3 == 2
+        self.nodes > 1 && self.seed % 3 == 2 && !self.mirror
     }
 
     /// Returns whether producers may use older Produce versions, which identify topics by name. True for all
@@ -329,6 +356,8 @@ pub(crate) enum RngSubsystem {
     Degradations,
     /// The episodes in which the degradations occur.
     Episodes,
+    /// The phases, clients and faults of a run with a mirror.
+    Mirror,
 }
 
 /// Returns the random generator of a subsystem.

@@ -6,6 +6,7 @@ mod degradations;
 mod faults;
 mod late_requests;
 mod logs;
+mod mirror;
 mod observations;
 mod phases;
 mod share_group;
@@ -75,6 +76,7 @@ struct Simulation {
     /// The object store for tiered storage.
     store: Option<FaultyMemStore>,
     application: Option<SimStreamsApplication>,
+    mirror: mirror::MirrorRun,
     model: ExpectedStateModel,
     observations: NodeObservations,
     trace: Trace,
@@ -206,6 +208,7 @@ impl Simulation {
                 Arc::new(clock.clone_with_independent_skew()),
                 connections,
                 store.clone().map(outside),
+                options.mirror.then(|| peer_network.mirror_transport(at)),
             )
         });
         let machines = machines.collect::<Result<Vec<_>, String>>()?;
@@ -214,6 +217,7 @@ impl Simulation {
             connections: clients.iter().map(|_| ClientConnections::default()).collect(),
             clients,
             application: options.streams.then(|| SimStreamsApplication::new(options, &peer_network)),
+            mirror: mirror::MirrorRun::new(options),
             machines,
             peer_network,
             store,
@@ -238,6 +242,10 @@ impl Simulation {
 
     async fn run(&mut self) {
         (0..self.machines.len()).for_each(|at| self.start_node(at));
+        if self.options.mirror {
+            let result = self.run_mirror().await;
+            return self.model.record_if_violation(result);
+        }
         self.create_static_topics().await;
         // The steps of episodes do not count, so that they take nothing away from the ordinary faults.
         for _ in self.trace.step_count()..self.options.step_count {
@@ -289,6 +297,9 @@ impl Simulation {
     /// Executes one action or fault, then checks the invariants.
     async fn step(&mut self) {
         self.trace.start_step();
+        if self.options.mirror {
+            return self.step_with_mirror().await;
+        }
         let is_slow = self.is_cluster() || self.options.streams;
         let steps_per_fault =
             if is_slow { CLUSTER_STEPS_PER_FAULT[self.options.seed as usize % 4] } else { STEPS_PER_FAULT };
@@ -310,6 +321,8 @@ impl Simulation {
     async fn advance_time(&mut self) {
         let kinds = if self.is_cluster() || self.options.streams { 600 } else { 40 };
         let millis = match self.time.below(kinds) {
+            // A sample of a mirror's source takes tens of round trips, which must fit between two faults.
+            _ if self.options.mirror => 1 + self.time.below(4),
             0 => 100 + self.time.below(2_000),
             1..=6 => 10 + self.time.below(100),
             _ => 1 + self.time.below(10),
@@ -323,14 +336,19 @@ impl Simulation {
         tokio::time::advance(Duration::from_millis(millis)).await;
     }
 
-    /// Applies any power loss that occurred during the step, then checks the invariants of the running nodes.
-    fn check_invariants(&mut self, affected: AffectedNodes) {
+    /// Applies any power loss that occurred during the step.
+    fn apply_power_losses(&mut self) {
         for at in 0..self.machines.len() {
             if let Some(left) = self.machines[at].disk.take_crashed_disk() {
                 self.trace.record("power loss during step", [at as i64, 0, 0, 0]);
                 self.inject_power_loss(at, left);
             }
         }
+    }
+
+    /// Applies any power loss that occurred during the step, then checks the invariants of the running nodes.
+    fn check_invariants(&mut self, affected: AffectedNodes) {
+        self.apply_power_losses();
         let is_due = self.observations.refresh(&self.machines, affected);
         (0..self.machines.len()).for_each(|at| self.check_node(at, is_due));
         if self.is_cluster() && is_due {
@@ -350,6 +368,8 @@ impl Simulation {
         match self.machines.len() {
             1 => self.model.check_node_state(partition_views),
             _ if !is_due => {}
+            // The other checks assume one cluster, whose committed records are never truncated.
+            _ if self.options.mirror => partition_views.iter().for_each(|view| self.model.check_offset_order(view)),
             _ => {
                 self.model.check_replicas(at, partition_views, quorum);
                 self.model.check_committed(

@@ -27,6 +27,9 @@ const TIERED_STORAGE_SEED_COUNT: u64 = 6;
 /// The number of runs with a streams application.
 const STREAMS_SEED_COUNT: u64 = 8;
 const STREAMS_STEPS: u64 = 20_000;
+/// The number and the length of the runs with a mirror.
+const MIRROR_SEED_COUNT: u64 = 6;
+const MIRROR_STEPS: u64 = 80_000;
 
 fn assert_seeds_pass(seeds: std::ops::Range<u64>) -> EventCounts {
     let mut seen = EventCounts::default();
@@ -302,4 +305,29 @@ fn simulator_detects_wrong_counts_from_non_transactional_streams_app() {
             outcome.violation
         );
     }
+}
+
+#[test]
+fn mirror_is_promoted_and_fails_over_and_back_under_faults() {
+    let mut seen = EventCounts::default();
+    for seed in 0..MIRROR_SEED_COUNT {
+        let options = Options::for_mirror(seed, MIRROR_STEPS);
+        let outcome = run(&options);
+        assert_eq!(outcome.violation, None, "replay: cargo xtask sim --mirror --steps {MIRROR_STEPS} --seed {seed}");
+        if outcome.counts.failovers > 0 && outcome.counts.failbacks > 0 {
+            assert_eq!(outcome.hash, run(&options).hash, "seed {seed} is not deterministic");
+        }
+        seen.add(&outcome.counts);
+    }
+    assert_eq!((seen.promotions, seen.failovers, seen.failbacks), (4, 4, 2), "{seen:?}");
+    assert!(seen.mirrored_commits > 100 && seen.rejected_writes > 0 && seen.producer_id_collisions > 0, "{seen:?}");
+    assert!(seen.rollbacks > 0 && seen.cutover_aborts > 0 && seen.failback_truncations > 0, "{seen:?}");
+    assert!(seen.power_losses > 0 && seen.isolated_brokers > 0, "{seen:?}");
+}
+
+#[test]
+fn simulator_detects_partial_transaction_after_failover_that_keeps_all_records() {
+    let detect = |seed| find_detecting_seed(InjectedBug::FailoverKeepsAll, seed..seed + 1, MIRROR_STEPS)?.1.violation;
+    // Seed 0 ends in a promotion.
+    assert!((1..MAX_SEEDS_TO_DETECT_BUG).filter_map(detect).any(|violation| violation.contains("visible in part")));
 }

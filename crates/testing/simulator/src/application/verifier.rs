@@ -105,8 +105,8 @@ fn occurrences(words: &Records, word: &[u8]) -> i64 {
 }
 
 /// Retries `attempt` until it succeeds. There is no timeout here, because the simulation itself reports a violation if
-/// the verifier never finishes.
-async fn retry_until_ok<T>(mut attempt: impl AsyncFnMut() -> Result<T, client::Error>) -> T {
+/// a process never finishes.
+pub(crate) async fn retry_until_ok<T>(mut attempt: impl AsyncFnMut() -> Result<T, client::Error>) -> T {
     loop {
         match attempt().await {
             Ok(done) => return done,

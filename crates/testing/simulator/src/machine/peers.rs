@@ -31,6 +31,8 @@ const REPLICATION_CHANNEL: usize = 3;
 /// Identifies the connections of the internal client that accesses remote log metadata. That client sends Fetch
 /// requests on separate connections, identified by `REMOTE_METADATA_CHANNEL + 1`.
 const REMOTE_METADATA_CHANNEL: usize = 8;
+/// Identifies the connections of a mirror, and of the clients in its run. Fetch requests use `MIRROR_CHANNEL + 1`.
+const MIRROR_CHANNEL: usize = 12;
 /// The first of the channel numbers that identify a client application's connections. The application uses one channel
 /// per Kafka API, as if each API had its own connection.
 const FIRST_APP_CHANNEL_ID: usize = 100;
@@ -132,9 +134,9 @@ impl std::fmt::Debug for SimPeerChannel {
 
 impl PeerTransport for SimPeerChannel {
     fn send(&self, to: &PeerAddress, request: PeerRequest, on_response: ResponseCallback) {
-        // A fetch may block waiting for records, so the tiered storage client uses a separate connection for it.
+        // A fetch may block waiting for records, so it uses a separate connection.
         let channel = match self.channel {
-            REMOTE_METADATA_CHANNEL => REMOTE_METADATA_CHANNEL + usize::from(request.key == ApiKey::Fetch),
+            REMOTE_METADATA_CHANNEL | MIRROR_CHANNEL => self.channel + usize::from(request.key == ApiKey::Fetch),
             FIRST_APP_CHANNEL_ID => FIRST_APP_CHANNEL_ID + request.key as usize,
             channel => channel,
         };
@@ -191,7 +193,7 @@ struct SimPeerConnection {
 impl SimPeerConnection {
     /// Starts to transfer the next frames over a slow link, unless they are already on their way. `is_open` says
     /// whether requests and responses get through; a network partition interrupts a transfer.
-    fn start_transfers(&mut self, now: MonotonicTime, link: SlowLink, is_open: (bool, bool), has_records: bool) {
+    fn start_transfers(&mut self, now: MonotonicTime, link: &SlowLink, is_open: (bool, bool), has_records: bool) {
         let (request, response) = self.connection.as_ref().map_or((None, None), SimConnection::next_frame_sizes);
         let transfer = |current: Option<Transfer>, bytes, has_records| {
             current.unwrap_or_else(|| link.start_transfer(now, bytes, has_records))
@@ -299,6 +301,11 @@ impl SimNetwork {
     /// Returns the transport for the internal client that a node uses for tiered storage metadata.
     pub(crate) fn remote_metadata_transport(&self, from: usize) -> Arc<dyn PeerTransport> {
         self.channel(from, REMOTE_METADATA_CHANNEL)
+    }
+
+    /// Returns the transport for a node's mirroring tasks, or for a client in a run with a mirror.
+    pub(crate) fn mirror_transport(&self, from: usize) -> Arc<dyn PeerTransport> {
+        self.channel(from, MIRROR_CHANNEL)
     }
 
     /// Returns the transport for an application on a machine without a node.
@@ -440,13 +447,14 @@ impl SimNetwork {
 
     /// Moves the frames on the slow link, if there is one.
     fn advance_transfers(&mut self, now: MonotonicTime) {
-        let Some(link) = self.slow_link else { return };
+        let Some(link) = &self.slow_link else { return };
         self.now = Some(now);
         for ((from, channel, _), line) in &mut self.connections {
             let (from, to) = (*from, line.to_machine);
-            if (from == link.machine) != (to == link.machine) {
+            if link.machines.contains(&from) != link.machines.contains(&to) {
                 let is_open = (!self.blocked_links.contains(&(from, to)), !self.blocked_links.contains(&(to, from)));
-                line.start_transfers(now, link, is_open, is_replication_channel(*channel));
+                let has_records = is_replication_channel(*channel) || *channel == MIRROR_CHANNEL + 1;
+                line.start_transfers(now, link, is_open, has_records);
                 if self.control != Some(InjectedBug::ProgressIgnored) {
                     line.apply_progress(now);
                 }

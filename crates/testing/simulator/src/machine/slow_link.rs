@@ -1,5 +1,6 @@
 //! A network link with high latency and low bandwidth, over which a frame arrives gradually.
 
+use std::ops::Range;
 use types::MonotonicTime;
 
 /// The number of bytes that each byte of a replica fetch response stands for. Simulated segments are so small that no
@@ -11,17 +12,17 @@ const MAX_TRANSFER_MS: u64 = 4_000;
 /// The interval in milliseconds at which the arrival of a partial response is reported, as in the real transport.
 const PROGRESS_INTERVAL_MS: i64 = 100;
 
-/// The slow link between one machine and all others. Each connection gets the whole bandwidth in each direction.
-#[derive(Clone, Copy, Debug)]
+/// The slow link between some machines and all others. Each connection gets the whole bandwidth in each direction.
+#[derive(Clone, Debug)]
 pub(crate) struct SlowLink {
-    pub(crate) machine: usize,
+    pub(crate) machines: Range<usize>,
     pub(crate) latency_ms: i64,
     pub(crate) bytes_per_sec: u64,
 }
 
 impl SlowLink {
     /// Starts to transfer a frame of `bytes` bytes.
-    pub(super) fn start_transfer(self, now: MonotonicTime, bytes: usize, has_records: bool) -> Transfer {
+    pub(super) fn start_transfer(&self, now: MonotonicTime, bytes: usize, has_records: bool) -> Transfer {
         let bytes = bytes as u64 * if has_records { RECORD_SIZE_FACTOR } else { 1 };
         let duration_ms = (bytes * 1_000 / self.bytes_per_sec).min(MAX_TRANSFER_MS).cast_signed();
         let first_byte_at = now.plus_millis(self.latency_ms);

@@ -37,7 +37,7 @@ pub(super) enum Action {
     Disconnect(usize),
     Start(usize),
     StopNode(usize),
-    /// Polls the processes of the streams application.
+    /// Polls the processes of the streams application, or the clients of a run with a mirror.
     Application,
 }
 
@@ -78,7 +78,7 @@ impl Simulation {
         actions.push((8, Action::AdvanceTime));
         let down = (0..self.machines.len()).filter(|at| self.machines[*at].node.is_none());
         actions.extend(down.map(|at| (2, Action::Start(at))));
-        actions.extend(self.application.as_ref().map(|_| (20, Action::Application)));
+        actions.extend((self.application.is_some() || self.options.mirror).then_some((20, Action::Application)));
         if self.running_nodes().next().is_some() {
             self.add_node_actions(&mut actions);
             self.add_client_actions(&mut actions);
@@ -146,7 +146,7 @@ impl Simulation {
     }
 
     fn add_disk_actions(&self, actions: &mut Vec<(u64, Action)>) {
-        if self.has_transactional_clients() {
+        if self.has_transactional_clients() || self.options.mirror {
             for node_index in self.running_nodes() {
                 let cleaner = |dir| (1, Action::NodeTask { node_index, task: NodeTask::Cleaner(dir) });
                 actions.extend((0..self.machines[node_index].log_dirs).map(cleaner));
@@ -198,6 +198,7 @@ impl Simulation {
             Action::Disconnect(client) => self.disconnect_client(client),
             Action::Start(node_index) => self.start_node(node_index),
             Action::StopNode(node_index) => self.poll_shutdown(node_index),
+            Action::Application if self.options.mirror => self.poll_mirror_clients().await,
             Action::Application => {
                 if let Some(application) = &mut self.application {
                     let found = application.poll_processes(&mut self.peer_network, &mut self.model.event_counts).await;

@@ -28,6 +28,7 @@ use protocol::wire::{Decode, DecodeError, Reader};
 use protocol::{ApiKey, frame};
 use server::{PartitionView, SteppedNode};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 use types::{Clock, NodeId, Offset, Uuid};
 
@@ -350,16 +351,14 @@ impl Simulation {
                 }
             }
         }
-        self.find_replica_mismatch(spared)
+        self.options.clusters().find_map(|machines| self.find_replica_mismatch(machines, spared))
     }
 
     /// Describes the first partition whose replicas differ from each other or from the assignment in the metadata.
-    fn find_replica_mismatch(&self, spared: &BTreeSet<PartitionKey>) -> Option<String> {
-        let image = self.machines[0].node.as_ref()?.metadata();
+    fn find_replica_mismatch(&self, machines: Range<usize>, spared: &BTreeSet<PartitionKey>) -> Option<String> {
+        let image = self.machines[machines.start].node.as_ref()?.metadata();
         let mut views: BTreeMap<PartitionKey, Vec<(usize, PartitionView)>> = BTreeMap::new();
-        for (at, node) in
-            self.machines.iter().enumerate().filter_map(|(at, machine)| Some((at, machine.node.as_ref()?)))
-        {
+        for (at, node) in machines.filter_map(|at| Some((at, self.machines[at].node.as_ref()?))) {
             for view in node.partitions() {
                 views.entry((view.topic_id, view.partition.partition.0)).or_default().push((at, view));
             }

@@ -38,7 +38,7 @@ pub(super) struct Episodes {
     /// The machine whose disk is full.
     pub(super) full_disk: Option<usize>,
     /// The machine whose node must not start.
-    absent: Option<usize>,
+    pub(super) absent: Option<usize>,
 }
 
 impl Episodes {
@@ -126,7 +126,7 @@ impl Simulation {
     }
 
     /// Runs the simulation until `is_done` returns true or `limit_ms` have passed, and returns whether it did.
-    async fn run_until(&mut self, limit_ms: i64, mut is_done: impl FnMut(&mut Simulation) -> bool) -> bool {
+    pub(super) async fn run_until(&mut self, limit_ms: i64, mut is_done: impl FnMut(&mut Simulation) -> bool) -> bool {
         let deadline = self.clock.monotonic().plus_millis(limit_ms);
         while !is_done(self) {
             if self.clock.monotonic() >= deadline {
@@ -148,7 +148,11 @@ impl Simulation {
 
     /// Runs the simulation until `problem` returns `None`, and records a violation if that takes too long. Returns
     /// whether it happened in time.
-    async fn expect(&mut self, mut problem: impl FnMut(&mut Simulation) -> Option<String>, when: &str) -> bool {
+    pub(super) async fn expect(
+        &mut self,
+        mut problem: impl FnMut(&mut Simulation) -> Option<String>,
+        when: &str,
+    ) -> bool {
         let is_met = self.run_until(LIVENESS_LIMIT_MS, |world| problem(world).is_none()).await;
         if !is_met && let Some(reason) = problem(self) {
             self.model.record_violation(format!("{LIVENESS_LIMIT_MS} ms {when}, {reason}"));
@@ -157,7 +161,7 @@ impl Simulation {
     }
 
     /// Returns why node `at` does not serve, or does not see all brokers serve.
-    fn service_problem(&self, at: usize) -> Option<String> {
+    pub(super) fn service_problem(&self, at: usize) -> Option<String> {
         let serves = |node: &&server::SteppedNode| {
             node.is_ready() && node.is_registered() && !node.wants_fencing() && !self.is_shutting_down(at)
         };

@@ -83,7 +83,7 @@ impl Simulation {
 
     /// Injects a false alarm: tells the nodes that monitor node `at` that its process has exited, although it keeps
     /// running.
-    fn send_false_exit_notification(&mut self, at: usize) {
+    pub(super) fn send_false_exit_notification(&mut self, at: usize) {
         self.trace.record("false exit report", [at as i64, 0, 0, 0]);
         self.model.event_counts.false_exit_notifications += self.peer_network.send_false_exit_notification(at);
     }

@@ -17,7 +17,7 @@ impl Simulation {
         let bytes_per_sec = MIN_BYTES_PER_SEC << self.episodes.rng.below(3);
         let latency_ms = self.episodes.millis_below(MAX_LATENCY_MS);
         self.trace.record("slow link", [at as i64, latency_ms, bytes_per_sec.cast_signed(), 0]);
-        self.peer_network.set_slow_link(Some(SlowLink { machine: at, latency_ms, bytes_per_sec }));
+        self.peer_network.set_slow_link(Some(SlowLink { machines: at..at + 1, latency_ms, bytes_per_sec }));
         self.model.event_counts.slow_links += 1;
         let millis = 1_000 + self.episodes.millis_below(4_000);
         if !self.episodes.is_isolated {
