@@ -206,7 +206,7 @@ pub fn sync_new_logs(disk: &dyn Disk, root: &Path, tickets: &[PendingLogSync]) -
     sync_dirs(disk, BulkSync::FileSystem(root), &distinct_dirs(tickets.iter().flat_map(|ticket| &ticket.dirs)))
 }
 
-fn sync_file_if_exists(disk: &dyn Disk, path: &Path) -> Result<(), DiskError> {
+pub(crate) fn sync_file_if_exists(disk: &dyn Disk, path: &Path) -> Result<(), DiskError> {
     match disk.open(path, OpenMode::Read) {
         Ok(file) => file.sync_data().map_err(DiskError::context("sync", path)),
         // Retention or a deletion removed the file in the meantime, so its data is no longer needed.

@@ -9,6 +9,7 @@
 use super::files::SegmentFileListing;
 use super::{Log, corruption_error};
 use crate::batch_scan::{InvalidBatchReason, ScanBuffer};
+use crate::commit::sync_file_if_exists;
 use crate::disk::{DiskFile, OpenMode};
 use crate::error::{DiskError, LogError, ReadError};
 use crate::index::{OffsetEntry, SparseIndex, TimeEntry};
@@ -243,7 +244,16 @@ impl Log {
     /// Rebuilds the indexes of an already flushed segment, when its index files are missing or cannot be trusted.
     pub(super) fn rebuild_indexes(&mut self, at: usize, tally: &mut RecoveryTracker<'_>) -> Result<(), LogError> {
         let scan = self.start_scan(at);
-        self.scan_segment(at, scan, true, true, tally).map(drop)
+        self.scan_segment(at, scan, true, true, tally)?;
+        // Recovery trusts the indexes below the recovery point, so these cannot wait for the next flush. Without an
+        // offset index entry, lookups scan the whole segment anyway.
+        let segment = &self.segments[at];
+        if segment.offsets.last().is_some() {
+            for suffix in ["timeindex", "index"] {
+                sync_file_if_exists(self.disk.as_ref(), &self.partition_dir.segment_file_path(segment.base, suffix))?;
+            }
+        }
+        Ok(())
     }
 
     /// Scans a segment, writes its missing index entries and returns its end offset. If `resets_indexes` is true, first

@@ -369,6 +369,26 @@ impl LogModelTester {
     }
 }
 
+#[test]
+fn indexes_rebuilt_at_startup_survive_a_power_loss() {
+    for seed in 0..200 {
+        let mut run = LogModelTester::new(seed);
+        run.append(14_515).unwrap();
+        run.append(50_525).unwrap();
+        run.log.flush().unwrap();
+        run.checkpoint = run.log.recovery_point();
+        // The second of these batches has the largest timestamp, and no offset index entry.
+        for arg in [5_931, 5_719, 10_880] {
+            run.append(arg).unwrap();
+        }
+        // The log ends above its checkpoint, so the restart rebuilds its indexes.
+        run.restart();
+        run.clock += 1;
+        run.crash(1);
+        run.check_invariants();
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, max_shrink_iters: 3_000, ..ProptestConfig::with_cases(300) })]
 
