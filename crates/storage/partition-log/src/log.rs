@@ -412,7 +412,19 @@ impl Log {
     fn forget_producers_at_cluster_change(&mut self, epoch: LeaderEpoch, offset: Offset) -> bool {
         epoch.0 >= LeaderEpoch::CLUSTER_GAP
             && self.epochs.last_cluster_change(offset) == Some(offset)
-            && self.producers.remove_without_open_transaction()
+            && (self.forget_deleted_transactions(epoch) | self.producers.remove_without_open_transaction())
+    }
+
+    /// Forgets the open transactions of an earlier cluster than `epoch` whose records have all been deleted. Returns
+    /// whether there were any.
+    ///
+    /// A leader that never had those records writes no marker for them in a cutover, and no coordinator ever will.
+    fn forget_deleted_transactions(&mut self, epoch: LeaderEpoch) -> bool {
+        let (start, epochs) = (self.log_start(), &self.epochs);
+        let Some(oldest) = epochs.entries().first() else { return false };
+        self.producers.remove_open_transactions(|last| {
+            last < start && epoch.is_past_cluster_gap(epochs.epoch_for_offset(last).unwrap_or(oldest.epoch))
+        })
     }
 
     fn active_segment(&mut self) -> ActiveSegment<'_> {
@@ -553,7 +565,9 @@ impl Log {
     /// may take over the producer snapshot before then.
     pub fn forget_producers_of_previous_cluster(&mut self, epoch: LeaderEpoch) {
         let has_changed_cluster = self.epochs.latest().is_some_and(|latest| epoch.is_past_cluster_gap(latest));
-        if has_changed_cluster && self.producers.remove_without_open_transaction() {
+        if has_changed_cluster
+            && (self.forget_deleted_transactions(epoch) | self.producers.remove_without_open_transaction())
+        {
             self.set_unflushed(true);
         }
     }

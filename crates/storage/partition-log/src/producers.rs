@@ -316,6 +316,21 @@ impl ProducerStates {
         self.producers.len() < before
     }
 
+    /// Removes the producers with an open transaction whose last offset satisfies `is_obsolete`. Returns whether there
+    /// were any.
+    pub(crate) fn remove_open_transactions(&mut self, is_obsolete: impl Fn(Offset) -> bool) -> bool {
+        let before = self.open.len();
+        self.open.retain(|first, id| {
+            let last_batch = self.producers.get(id).and_then(|entry| entry.batches.back());
+            let is_removed = is_obsolete(last_batch.map_or(*first, |batch| batch.last_offset));
+            if is_removed {
+                self.producers.remove(id);
+            }
+            !is_removed
+        });
+        self.open.len() < before
+    }
+
     /// If some of a producer's last five batches are not tracked, returns the producer's epoch, the first offset of its
     /// oldest tracked batch, and the number of missing batches.
     pub(crate) fn partial_dedup_window(&self, id: ProducerId) -> Option<(ProducerEpoch, Offset, usize)> {

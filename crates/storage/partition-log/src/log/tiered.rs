@@ -89,6 +89,9 @@ impl Log {
         if self.tiered_start.is_none() {
             self.log_start = self.log_start.max(offset);
         }
+        if self.forget_deleted_transactions(self.last_epoch()) {
+            self.set_unflushed(true);
+        }
     }
 
     /// Advances the local log start offset to `first`. For a tiered log, the overall log start offset does not change,

@@ -285,3 +285,21 @@ fn followers_snapshot_omits_the_producers_of_another_cluster() {
         assert_eq!(restart_cleanly(&disk, log).producers().iter().count(), expected);
     }
 }
+
+#[test]
+fn deleted_transaction_of_another_cluster_does_not_stay_open() {
+    for (epoch, first_open) in [(LeaderEpoch::CLUSTER_GAP - 1, 0), (LeaderEpoch::CLUSTER_GAP, 2)] {
+        for deleted_before_cutover in [0, 4] {
+            let mut log = new_log(&FaultyMemDisk::new(1));
+            for (id, sequence) in [(7, 0), (8, 0), (8, 2)] {
+                super::recovery::append_producer_batch(&mut log, id, sequence, 10, true);
+            }
+            log.delete_records(Offset(deleted_before_cutover), Offset(6)).unwrap();
+            log.start_epoch(LeaderEpoch(epoch));
+            if deleted_before_cutover == 0 {
+                log.delete_records(Offset(4), Offset(6)).unwrap();
+            }
+            assert_eq!(log.producers().first_unstable_offset(Offset(6)), Some(Offset(first_open)));
+        }
+    }
+}
