@@ -109,6 +109,12 @@ impl Alignment<'_> {
             if common_end.max(source_start) <= log.log_start && log.log_start < end {
                 return Err(mismatch("at every offset"));
             }
+            if common_end < log.cleaner_offset && leader.partition.configs().0.is_compacted {
+                return Err(Problem::Failure(format!(
+                    "the source has lost {range}, and compaction here may have removed the earlier values of their \
+                     keys. Delete the topic on this cluster to mirror it again"
+                )));
+            }
             if end.0 - common_end.0 > self.max_truncated_records {
                 return Err(Problem::Failure(format!(
                     "the source has lost {range}. To remove them here too, raise the mirror's truncation.max.records"

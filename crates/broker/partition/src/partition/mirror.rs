@@ -24,6 +24,8 @@ pub struct MirroredLog {
     pub log_end: Offset,
     /// The end of the committed records, not counting the markers that a cutover has appended.
     pub mirrored_end: Offset,
+    /// The offset below which compaction may have removed records.
+    pub cleaner_offset: Offset,
     /// The leader epochs of the batches.
     pub epochs: LeaderEpochs,
     /// Whether any producer that the log tracks has written a transaction.
@@ -96,6 +98,7 @@ impl Partition {
             local_start: state.log.local_start(),
             log_end: state.log.log_end(),
             mirrored_end: first_local.map_or(high_watermark, |entry| entry.start.min(high_watermark)),
+            cleaner_offset: state.log.cleaner_offset(),
             epochs: state.log.epochs().clone(),
             has_transactions: state.log.producers().has_transactions(),
             is_fully_replicated: state.replica.is_fully_replicated(),

@@ -6,6 +6,7 @@ use crate::{consume_values, create};
 use client::{MirrorChange, NewTopic, ProducerRecord};
 use protocol::mirror::CutoverKind;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 #[tokio::test]
 async fn mirror_survives_restarts_and_hours_without_its_source() {
@@ -106,27 +107,60 @@ async fn source_that_lost_its_log_does_not_erase_the_mirror() {
     destination.assert_values("t", 0..10).await;
 }
 
+const EAGER_COMPACTION: [(&str, &str); 3] =
+    [("cleanup.policy", "compact"), ("segment.ms", "1"), ("min.cleanable.dirty.ratio", "0")];
+
+/// Writes each value with the same key, and with a timestamp that starts a new segment.
+async fn overwrite_key(site: &Site, values: Range<u32>) {
+    let producer = site.producer().await;
+    for value in values {
+        let (text, timestamp_ms) = (value.to_string(), i64::from(value + 1) * 10);
+        let record =
+            ProducerRecord { key: Some(b"key"), value: Some(text.as_bytes()), timestamp_ms, ..Default::default() };
+        let delivery = producer.send("t", &record).await.expect("the record should be queued");
+        delivery.wait().await.expect("the record should be acknowledged");
+    }
+}
+
+async fn wait_for_compaction(site: &Site, first_value: u32) {
+    wait_until("the log is compacted", async || consume_values(&site.client, "t", 1).await[0] == first_value).await;
+}
+
+#[tokio::test]
+async fn unclean_election_at_the_source_does_not_erase_a_compacted_key() {
+    let name = "mirror-unclean-compacted";
+    let settings = [("thalweg.unclean.recovery.timeout.ms", "1"), ("log.cleaner.backoff.ms", "3600000")];
+    let mut source = Site::source(name, 3, &settings).await;
+    let destination = Site::destination(name, 1, &[("log.cleaner.backoff.ms", "20")]).await;
+    let configs = EAGER_COMPACTION.into_iter().chain([("unclean.leader.election.enable", "true")]);
+    let topic = NewTopic {
+        name: "t".to_owned(),
+        assignments: BTreeMap::from([(0, vec![2, 3])]),
+        configs: configs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+        ..NewTopic::default()
+    };
+    source.admin.create_topic(&topic, false).await.unwrap();
+    overwrite_key(&source, 0..5).await;
+    source.cluster.stop(3).await;
+    overwrite_key(&source, 5..10).await;
+    destination.mirror_from(&source, &[]).await;
+    destination.wait_for_offset("t", 10).await;
+    wait_for_compaction(&destination, 8).await;
+
+    source.cluster.kill(2).await;
+    source.cluster.start_node(3);
+    destination.wait_for_partition("t", |one| one.state == "failed" && one.reason.contains("compaction here")).await;
+    destination.assert_values("t", 8..10).await;
+}
+
 #[tokio::test]
 async fn compaction_gaps_are_copied_unless_tombstones_may_be_missing() {
     let source = Site::source("mirror-compacted", 1, &[("log.cleaner.backoff.ms", "20")]).await;
     let destination = Site::destination("mirror-compacted", 1, &[]).await;
-    create(
-        &source.client,
-        "t",
-        &[("cleanup.policy", "compact"), ("segment.ms", "1"), ("min.cleanable.dirty.ratio", "0")],
-    )
-    .await
-    .unwrap();
-    let overwrite_and_compact = async |values: std::ops::Range<u32>| {
-        let producer = source.producer().await;
-        for value in values.clone() {
-            let (text, timestamp_ms) = (value.to_string(), i64::from(value + 1) * 10);
-            let record =
-                ProducerRecord { key: Some(b"key"), value: Some(text.as_bytes()), timestamp_ms, ..Default::default() };
-            producer.send("t", &record).await.unwrap().wait().await.unwrap();
-        }
-        wait_until("the log is compacted", async || consume_values(&source.client, "t", 1).await[0] == values.end - 2)
-            .await;
+    create(&source.client, "t", &EAGER_COMPACTION).await.unwrap();
+    let overwrite_and_compact = async |values: Range<u32>| {
+        overwrite_key(&source, values.clone()).await;
+        wait_for_compaction(&source, values.end - 2).await;
     };
     overwrite_and_compact(0..10).await;
     destination.mirror_from(&source, &[]).await;
