@@ -91,7 +91,7 @@ pub(crate) const ENGINE_SCENARIOS: &[(&str, Scenario)] = &[
 const CONNECT_FILE_SCENARIO: (&str, Scenario) =
     ("the_guide_works_with_connect_files", |context| guide::engines::CONNECT_FILE.run(context));
 
-/// The scenarios of `cargo xtask mirroring`. They are not among [`ALL_SCENARIOS`], because they start many Kafka brokers.
+/// The scenarios of `cargo xtask mirroring`. They are not among [`ALL_SCENARIOS`], because they start many JVMs.
 pub(crate) const MIRRORING_SCENARIOS: &[(&str, Scenario)] = &[
     SINGLE_NODE_MIRROR_SCENARIO,
     ("mirror_needs_few_acls_and_hides_its_password", mirroring::security::minimal_acls),

@@ -71,8 +71,8 @@ impl MirrorManager {
         leaders::run(self, requests).await;
     }
 
-    /// Coordinates all mirrors whenever this node is their coordinator, until the future is dropped. Needs a `LocalSet`.
-    /// `bootstrap` and `security` connect to the inter-broker listener of this cluster.
+    /// Coordinates all mirrors whenever this node is their coordinator, until the future is dropped. Needs a
+    /// `LocalSet`. `bootstrap` and `security` connect to the inter-broker listener of this cluster.
     pub async fn run_coordinator(self: Arc<Self>, bootstrap: String, security: Option<Arc<ClientSecurity>>) {
         let options = self.channel_options(security, LOCAL_TIMEOUT);
         coordinator::run(self, bootstrap, options).await;

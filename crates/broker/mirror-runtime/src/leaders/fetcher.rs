@@ -1,7 +1,7 @@
 //! Mirror fetcher: copies partitions from one source broker over one connection, with a fetch session (KIP-227).
 //!
-//! It fetches as a `read_uncommitted` consumer, so it gets open and aborted transactions, but nothing above the source's
-//! high watermark. Unlike a follower's fetch, this acknowledges nothing, and so need not wait for the disk.
+//! It fetches as a `read_uncommitted` consumer, so it gets open and aborted transactions, but nothing above the
+//! source's high watermark. Unlike a follower's fetch, this acknowledges nothing, and so need not wait for the disk.
 
 use super::leader::{Assignment, Problem};
 use crate::MirrorManager;

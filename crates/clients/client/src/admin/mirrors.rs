@@ -81,8 +81,8 @@ impl Admin {
         self.client.with_retries(&context, attempt).await
     }
 
-    /// Describes the mirror with this name, or all mirrors. Requires Describe on the cluster. A mirror has no `progress`
-    /// while the mirror coordinator is unavailable.
+    /// Describes the mirror with this name, or all mirrors. Requires Describe on the cluster. A mirror has no
+    /// `progress` while the mirror coordinator is unavailable.
     ///
     /// # Errors
     ///

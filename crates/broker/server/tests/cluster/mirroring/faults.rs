@@ -175,7 +175,7 @@ async fn compaction_gaps_are_copied_unless_tombstones_may_be_missing() {
         .wait_for_partition("t", |one| one.state == "failed" && one.reason.contains("delete.retention.ms"))
         .await;
 
-    // The same holds for a new mirror that takes the old records over.
+    // A new mirror that takes the old records over must fail too.
     destination.cut_over(CutoverKind::KeepAll).await;
     destination.change(MirrorChange::Delete { delete_topics: false }).await;
     destination.mirror_from(&source, &[("failback", "discard-cutover")]).await;

@@ -31,7 +31,7 @@ const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Committed offsets by group and partition.
 pub(super) type GroupOffsets = BTreeMap<(&'static str, TopicPartition), i64>;
 
-/// What the applications have done on both clusters.
+/// The writes and deletions of the applications on both clusters.
 #[derive(Default)]
 pub(super) struct Journal {
     /// The writes. Each record has the index of its write in a header.
