@@ -1,9 +1,9 @@
-// Tests the Mirrors page and a mirrored topic's page: node mirrors.mjs BINARY SOURCE DESTINATION URL
+// Tests the Mirrors page and a mirrored topic's page: node mirrors.mjs BINARY SOURCE SASL_SOURCE SECRETS_FILE DESTINATION URL
 
 import { spawnSync } from "node:child_process";
 import { DEADLINE, allowFailedRequests, check, click, context, ensure, page, run, waitForText } from "./browser.mjs";
 
-const [binary, source, destination, base] = process.argv.slice(2);
+const [binary, source, saslSource, secrets, destination, base] = process.argv.slice(2);
 const MIRROR_API = `${base}/api/mirrors/legacy`;
 
 function thalweg(bootstrap, command, { input, status = 0 } = {}) {
@@ -49,8 +49,9 @@ async function noMirrors() {
 async function lag() {
   thalweg(source, "topic create clicks orders payments --partitions 2");
   thalweg(source, "produce payments --transaction -p 0", { input: "paid\n" });
-  const settings = ["sync.interval.ms=100", "topic.properties.exclude=segment.ms", "ssl.key.password=${env:PATH}"];
-  thalweg(destination, `mirror create legacy --source ${source} --set ${settings.join(" --set ")}`);
+  const login = ["security.protocol=SASL_PLAINTEXT", "sasl.mechanism=PLAIN", `sasl.jaas.config=\${file:${secrets}:login}`];
+  const settings = ["sync.interval.ms=100", "topic.properties.exclude=segment.ms", ...login];
+  thalweg(destination, `mirror create legacy --source ${saslSource} --set ${settings.join(" --set ")}`);
   await waitForProgress((progress) => progress.has_transactions && progress.recovery_point_time && progress.time_lag_ms === 0 && !progress.problems.length);
   thalweg(destination, "cluster health");
   thalweg(destination, "mirror pause legacy");
@@ -59,7 +60,7 @@ async function lag() {
   await waitForProgress((progress) => progress.lag === 1234);
 
   await page.goto(`${base}/mirrors`);
-  await ensureRow("legacy", new RegExp(`^legacy Paused ${source} 3 1,234 [<1-9]`));
+  await ensureRow("legacy", new RegExp(`^legacy Paused ${saslSource} 3 1,234 [<1-9]`));
   await check("mirrors");
   await follow("legacy");
   await waitForFigure("Lag", "1,234");
@@ -67,7 +68,7 @@ async function lag() {
   await ensureRow("orders", /^orders Paused 2 1,234 [<1-9]/);
   await waitForText("thalweg mirror resume legacy");
   await waitForText("hidden", ".details");
-  ensure((await describeMirror()).settings["ssl.key.password"] === null, "the API returns a secret");
+  ensure((await describeMirror()).settings["sasl.jaas.config"] === null, "the API returns a secret");
   await follow("orders");
   await ensureRow("1", /^1 Paused 1,234 0 1,234 [<1-9]/);
   await check("mirror-partitions");

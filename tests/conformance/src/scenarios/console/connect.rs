@@ -7,11 +7,11 @@ use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::external_tools::{self, engines};
 use conformance::harness::ScenarioContext;
 use conformance::java::FAST_STARTUP_FLAGS;
-use conformance::node::{BrokerKind, Node};
+use conformance::node::{BrokerKind, LaunchConfig, Node};
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, poll_until, run};
 use std::process::Command;
 
-const PLAIN_LOGIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
+pub(super) const PLAIN_LOGIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 
 pub(crate) fn manages_connectors(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let binary = thalweg_binary(context)?;
@@ -73,18 +73,13 @@ pub(super) fn start_console(
     Ok((url, process))
 }
 
-/// Starts a broker with ACLs, a plaintext listener for the worker, and a SASL listener for the console's users.
-fn start_broker(
-    context: &ScenarioContext<'_>,
-    sasl: &str,
-    console: &str,
-    connect_settings: &[(&str, String)],
-) -> Result<Node, TestError> {
+/// Returns the config of a broker with a second listener at `sasl`, where each user's password is the user name.
+pub(super) fn config_with_sasl_listener(context: &ScenarioContext<'_>, sasl: &str) -> Result<LaunchConfig, TestError> {
     let config = context.launch_config()?.with_config_file();
     let listeners = format!("PLAINTEXT://{},SASL_PLAINTEXT://{sasl}", config.address());
     let controller = format!("CONTROLLER://127.0.0.1:{}", config.controller_port);
     let users = r#"user_admin="admin" user_viewer="viewer" user_guest="guest""#;
-    let mut config = config
+    Ok(config
         .with_config("listeners", &format!("{listeners},{controller}"))
         .with_config("advertised.listeners", &listeners)
         .with_config(
@@ -92,7 +87,17 @@ fn start_broker(
             "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT",
         )
         .with_config("sasl.enabled.mechanisms", "PLAIN")
-        .with_config("listener.name.sasl_plaintext.plain.sasl.jaas.config", &format!("{PLAIN_LOGIN_MODULE} {users};"))
+        .with_config("listener.name.sasl_plaintext.plain.sasl.jaas.config", &format!("{PLAIN_LOGIN_MODULE} {users};")))
+}
+
+/// Starts a broker with ACLs, a plaintext listener for the worker, and a SASL listener for the console's users.
+fn start_broker(
+    context: &ScenarioContext<'_>,
+    sasl: &str,
+    console: &str,
+    connect_settings: &[(&str, String)],
+) -> Result<Node, TestError> {
+    let mut config = config_with_sasl_listener(context, sasl)?
         .with_config("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
         .with_config("super.users", "User:admin;User:ANONYMOUS")
         .with_config("group.initial.rebalance.delay.ms", "0");
