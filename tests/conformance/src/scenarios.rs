@@ -250,6 +250,7 @@ pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
     ("test_broker_packages_work_as_the_guide_shows", test_broker::packages_work_as_the_guide_shows),
     ("the_helm_chart_renders_configs_that_a_node_accepts", helm_chart::renders_valid_configs),
     ("the_guide_works_when_copied", guide::examples_run_verbatim),
+    ("the_guide_works_with_mirrors", guide::mirroring::commands_work),
     CONNECT_FILE_SCENARIO,
     ("produce_and_consume_handle_keys_json_schemas_and_ranges", record_formats::produce_and_consume),
     ("http_rest_proxy_reads_by_offset", record_formats::rest_proxy_reads_by_offset),

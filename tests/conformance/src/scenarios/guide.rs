@@ -3,6 +3,7 @@
 
 mod cluster;
 pub(super) mod engines;
+pub(super) mod mirroring;
 mod queries;
 pub(super) mod security;
 
@@ -135,6 +136,7 @@ fn check_all_pages_covered() -> Result<(), TestError> {
             && name != super::test_broker::PAGE
             && name != super::kerberos::PAGE
             && !engines::PAGES.contains(&&*name)
+            && !mirroring::PAGES.contains(&&*name)
             && code_blocks(&name)?.iter().any(|block| block.info_string.starts_with("sh"))
         {
             others.insert(name);
