@@ -12,6 +12,8 @@ use types::Offset;
 /// File suffixes that are found at startup only if an operation was interrupted. Files ending in `.swap` are handled by
 /// the `swap` module.
 const TEMP_SUFFIXES: &[&str] = &["deleted", "cleaned", "tmp"];
+/// The suffix of an empty file that exists while the indexes of a segment's flushed records are being rebuilt.
+pub(super) const INDEX_REBUILD_MARKER: &str = "index.rebuild.tmp";
 
 /// The segment and index files in a partition directory, with their sizes.
 pub(super) struct SegmentFileListing {
@@ -65,6 +67,14 @@ pub(super) fn list_segment_files(disk: &dyn Disk, dir: &Path) -> Result<SegmentF
         names = disk.list_names(dir).map_err(DiskError::context("list", dir))?;
     }
     for (name, _) in names {
+        // Repeat an interrupted rebuild by removing the offset index, which sorts before the marker.
+        if let Some((base, INDEX_REBUILD_MARKER)) = parse_file_name(&name)
+            && files.other_file_sizes.remove(&(base, "index".to_owned())).is_some()
+        {
+            let index = dir.join(name.replace(INDEX_REBUILD_MARKER, "index"));
+            disk.remove_file(&index).map_err(DiskError::context("remove", &index))?;
+            disk.sync_dir(dir).map_err(DiskError::context("sync", dir))?;
+        }
         if TEMP_SUFFIXES.iter().any(|suffix| name.strip_suffix(suffix).is_some_and(|rest| rest.ends_with('.'))) {
             let file = dir.join(&name);
             disk.remove_file(&file).map_err(DiskError::context("remove", &file))?;

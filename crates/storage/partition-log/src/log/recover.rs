@@ -6,7 +6,7 @@
 //! starts at the beginning of the segment instead. Either way, the result is byte-identical to that of a full scan.
 //! This module does not depend on the clock or on how many logs are recovered concurrently.
 
-use super::files::SegmentFileListing;
+use super::files::{INDEX_REBUILD_MARKER, SegmentFileListing};
 use super::{Log, corruption_error};
 use crate::batch_scan::{InvalidBatchReason, ScanBuffer};
 use crate::commit::sync_file_if_exists;
@@ -90,6 +90,18 @@ struct SegmentScanState {
     next_offset: Offset,
 }
 
+/// Where the recovery scan of a segment starts.
+#[derive(Default)]
+enum ScanStart {
+    /// At the beginning, because no batch below the recovery point is indexed.
+    #[default]
+    Beginning,
+    /// After the last indexed batch below the recovery point.
+    Resumed(Box<SegmentScanState>),
+    /// At the beginning, because the indexes below the recovery point are missing or inconsistent.
+    InvalidIndexes,
+}
+
 type LoadedIndexes = (Option<SparseIndex<OffsetEntry>>, Option<SparseIndex<TimeEntry>>);
 
 impl Log {
@@ -102,20 +114,26 @@ impl Log {
     ) -> Result<Offset, LogError> {
         let from = self.segments.partition_point(|segment| segment.base < self.recovery_point).saturating_sub(1);
         tally.add_segments(self.segments.len() - from);
-        let mut walk = self.resume_scan(from, files)?;
+        let mut start = self.find_scan_start(from, files)?;
         let base = self.segments[from].base;
-        let (start_offset, untrusted) =
-            walk.as_ref().map_or((base, base), |walk| (walk.next_offset, self.recovery_point));
+        let (start_offset, untrusted) = match &start {
+            ScanStart::Resumed(scan) => (scan.next_offset, self.recovery_point),
+            ScanStart::Beginning | ScanStart::InvalidIndexes => (base, base),
+        };
         // Rebuild the leader epochs from the scanned batches, because the checkpoint may list epochs whose records were
         // lost.
         self.epochs.truncate_from_end(start_offset);
         let mut at = from;
         while at < self.segments.len() {
-            let (scan, resets_indexes) = match walk.take() {
-                Some(scan) => (scan, false),
-                None => (self.start_scan(at), !files.has_empty_indexes(self.segments[at].base)),
+            let end = match std::mem::take(&mut start) {
+                ScanStart::Resumed(scan) => self.scan_segment(at, *scan, false, false, tally)?,
+                ScanStart::InvalidIndexes => self.reindex_atomically(at, false, tally)?,
+                ScanStart::Beginning => {
+                    let resets_indexes = !files.has_empty_indexes(self.segments[at].base);
+                    self.scan_segment(at, self.start_scan(at), resets_indexes, false, tally)?
+                }
             };
-            let Some(end) = self.scan_segment(at, scan, resets_indexes, false, tally)? else { break };
+            let Some(end) = end else { break };
             at += 1;
             self.check_no_synced_data_lost(at, end)?;
             // After a crash, a segment may exist although the end of the previous segment was lost. If there is an
@@ -159,16 +177,17 @@ impl Log {
         SegmentScanState { segment, position: 0, next_offset: base }
     }
 
-    /// Starts a scan after the last indexed batch below the recovery point. Returns `None` if there is no such batch or
-    /// the files are inconsistent, in which case the whole segment must be scanned.
-    fn resume_scan(&mut self, at: usize, files: &SegmentFileListing) -> Result<Option<SegmentScanState>, LogError> {
+    /// Returns where to start scanning the segment that contains the recovery point.
+    fn find_scan_start(&mut self, at: usize, files: &SegmentFileListing) -> Result<ScanStart, LogError> {
         let Segment { base, size, has_aborted, .. } = self.segments[at];
         let below = self.recovery_point.0.saturating_sub(base.0);
-        let len = |suffix: &str| files.other_file_sizes.get(&(base, suffix.to_owned())).copied();
-        let (Some(offsets_len), Some(times_len)) = (len("index"), len("timeindex")) else { return Ok(None) };
         if below <= 0 || self.config.disabled_checks.skip_index_rebuild.is_active() {
-            return Ok(None);
+            return Ok(ScanStart::Beginning);
         }
+        let len = |suffix: &str| files.other_file_sizes.get(&(base, suffix.to_owned())).copied();
+        let (Some(offsets_len), Some(times_len)) = (len("index"), len("timeindex")) else {
+            return Ok(ScanStart::InvalidIndexes);
+        };
         let (index, time_index) = (
             self.partition_dir.segment_file_path(base, "index"),
             self.partition_dir.segment_file_path(base, "timeindex"),
@@ -177,21 +196,23 @@ impl Log {
         let disk = disk.as_ref();
         let is_below = |entry: OffsetEntry| i64::from(entry.relative_offset) < below;
         let offsets = SparseIndex::load_while(disk, &index, offsets_len, is_below)?;
-        let Some(entry) = offsets.last() else { return Ok(None) };
+        let Some(entry) = offsets.last() else { return Ok(ScanStart::Beginning) };
         let is_before = |time: TimeEntry| time.relative_offset <= entry.relative_offset;
         let times = SparseIndex::load_while(disk, &time_index, times_len, is_before)?;
         let mut segment = Segment::from_dir_listing(base, size);
         (segment.offsets, segment.time_index, segment.has_aborted) = (offsets, times, has_aborted);
-        let Some(header) = self.indexed_batch_header(&mut segment, entry)? else { return Ok(None) };
+        let Some(header) = self.indexed_batch_header(&mut segment, entry)? else {
+            return Ok(ScanStart::InvalidIndexes);
+        };
         if self.epochs.epoch_for_offset(header.base_offset).is_none_or(|epoch| epoch != header.leader_epoch) {
-            return Ok(None);
+            return Ok(ScanStart::InvalidIndexes);
         }
         let newest = match segment.time_index.last() {
             Some(time) if self.is_valid_time_entry(&mut segment, time, &header)? => {
                 (time.timestamp, segment.absolute_offset(time.relative_offset))
             }
             None if header.max_timestamp.0 < 0 => (Timestamp::NONE, base),
-            _ => return Ok(None),
+            _ => return Ok(ScanStart::InvalidIndexes),
         };
         segment.offsets.truncate_file(disk, &index, offsets_len)?;
         segment.time_index.truncate_file(disk, &time_index, times_len)?;
@@ -201,7 +222,7 @@ impl Log {
         segment.offsets.drop_cached_page();
         segment.resume_indexing_after(&header, newest);
         let position = u64::try_from(entry.position).unwrap_or(0) + header.size as u64;
-        Ok(Some(SegmentScanState { segment, position, next_offset: header.next_offset() }))
+        Ok(ScanStart::Resumed(Box::new(SegmentScanState { segment, position, next_offset: header.next_offset() })))
     }
 
     /// Returns the header of the batch that an index entry points to, if it is valid and matches the entry.
@@ -243,17 +264,31 @@ impl Log {
 
     /// Rebuilds the indexes of an already flushed segment, when its index files are missing or cannot be trusted.
     pub(super) fn rebuild_indexes(&mut self, at: usize, tally: &mut RecoveryTracker<'_>) -> Result<(), LogError> {
-        let scan = self.start_scan(at);
-        self.scan_segment(at, scan, true, true, tally)?;
-        // Recovery trusts the indexes below the recovery point, so these cannot wait for the next flush. Without an
-        // offset index entry, lookups scan the whole segment anyway.
-        let segment = &self.segments[at];
-        if segment.offsets.last().is_some() {
-            for suffix in ["timeindex", "index"] {
-                sync_file_if_exists(self.disk.as_ref(), &self.partition_dir.segment_file_path(segment.base, suffix))?;
-            }
+        self.reindex_atomically(at, true, tally).map(drop)
+    }
+
+    /// Rewrites a segment's indexes with [`Log::scan_segment`]. Recovery trusts index entries below the recovery point,
+    /// so a marker file invalidates them until they are complete and synced.
+    fn reindex_atomically(
+        &mut self,
+        at: usize,
+        flushed: bool,
+        tally: &mut RecoveryTracker<'_>,
+    ) -> Result<Option<Offset>, LogError> {
+        let (Segment { base, size, .. }, scan) = (&self.segments[at], self.start_scan(at));
+        // A segment this small has no offset index entry, so lookups scan all of it.
+        if *size <= self.config.index_interval_bytes {
+            return self.scan_segment(at, scan, true, flushed, tally);
         }
-        Ok(())
+        let dir = self.partition_dir.path();
+        let [marker, indexes @ ..] = [INDEX_REBUILD_MARKER, "timeindex", "index"]
+            .map(|suffix| self.partition_dir.segment_file_path(*base, suffix));
+        self.disk.open(&marker, OpenMode::Truncate).map_err(DiskError::context("create", &marker))?;
+        self.disk.sync_dir(&dir).map_err(DiskError::context("sync", &dir))?;
+        let end = self.scan_segment(at, scan, true, flushed, tally)?;
+        indexes.iter().try_for_each(|index| sync_file_if_exists(self.disk.as_ref(), index))?;
+        self.disk.remove_file(&marker).map_err(DiskError::context("remove", &marker))?;
+        Ok(end)
     }
 
     /// Scans a segment, writes its missing index entries and returns its end offset. If `resets_indexes` is true, first

@@ -389,6 +389,32 @@ fn indexes_rebuilt_at_startup_survive_a_power_loss() {
     }
 }
 
+#[test]
+fn interrupted_index_rebuild_is_repeated() {
+    for (seed, operations) in (0..40).flat_map(|seed| (0..40).map(move |operations| (seed, operations))) {
+        let (is_rolled, had_clean_shutdown) = (seed % 2 == 0, seed % 4 < 2);
+        let mut run = LogModelTester::new(seed);
+        // Only the time index shows that the largest timestamp is in the middle of the segment.
+        for time in [2_000, 2_000, 2_000, 3_000, 1_000, 1_000, 1_000, 1_000] {
+            run.clock = time;
+            run.append(60).unwrap();
+        }
+        if is_rolled {
+            run.log.roll().unwrap();
+            run.append(60).unwrap();
+        }
+        run.restart();
+        run.disk.remove_file(&Path::new(PARTITION_DIR).join("00000000000000000000.timeindex")).unwrap();
+        run.disk.sync_dir(Path::new(PARTITION_DIR)).unwrap();
+
+        run.disk.fail_after_operations(Some(operations));
+        drop(open_log(&run.disk, run.checkpoint, had_clean_shutdown));
+        run.crash(1);
+        run.clock = 3_000;
+        run.check_invariants();
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, max_shrink_iters: 3_000, ..ProptestConfig::with_cases(300) })]
 
