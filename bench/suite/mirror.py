@@ -8,6 +8,7 @@ import os
 import random
 import shutil
 import signal
+import socket
 import statistics
 import subprocess
 import sys
@@ -43,6 +44,7 @@ LEAD_IN_FRACTION = 0.1
 TIMEOUT_SECONDS = 120
 WORKER_FLAGS = [*KAFKA_FLAGS, "-Xms2G", "-Xmx2G", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]
 MIRROR, TUNED, DEFAULTS = SYSTEMS = ["mirror", "MirrorMaker 2, tuned", "MirrorMaker 2, defaults"]
+BARE_COPY = "bare copy"
 TUNING_FOR_THROUGHPUT = {
     "producer.override.batch.size": 512 << 10,
     "producer.override.enable.idempotence": "true",
@@ -215,6 +217,28 @@ class Benchmark:
         cpu = {process: (after[process] - before[process]) / gigabytes for process in after}
         return cpu | {"cpu": sum(cpu.values()), "throughput": gigabytes * 1000 / seconds}
 
+    def measure_bare_copy(self, topic: str) -> Round:
+        """Sends the source's segments through a socket into a file, without parsing, checking or syncing them."""
+        copy, buffer = self.destination.directory / "bare-copy", memoryview(bytearray(1 << 20))
+
+        def send(address: tuple[str, int]) -> None:
+            with socket.create_connection(address) as sender:
+                for path in self.source.nodes[0].data.glob(f"{topic}-*/*.log"):
+                    with path.open("rb") as segment:
+                        sender.sendfile(segment)
+
+        os.sync()
+        started, before = time.monotonic(), time.process_time()
+        with ThreadPoolExecutor() as pool, socket.create_server(("127.0.0.1", 0)) as server, copy.open("wb") as file:
+            sent = pool.submit(send, server.getsockname())
+            with server.accept()[0] as receiver:
+                while count := receiver.recv_into(buffer, 0, socket.MSG_WAITALL):
+                    file.write(buffer[:count])
+            sent.result()
+        seconds, cpu = time.monotonic() - started, time.process_time() - before
+        copy.unlink()
+        return {"cpu": cpu / self.options.gigabytes, "throughput": self.options.gigabytes * 1000 / seconds}
+
     def measure_delay(self, system: str, codec: str) -> Round:
         count = LEAD_IN_RECORDS + int(self.options.seconds * RECORDS_PER_SECOND)
         with (
@@ -240,20 +264,24 @@ class Benchmark:
         return result
 
     def compare(self, codec: str) -> dict[str, list[Round]]:
-        rounds: dict[str, list[Round]] = {system: [] for system in SYSTEMS}
+        rounds: dict[str, list[Round]] = {system: [] for system in [*SYSTEMS, BARE_COPY]}
+        schedule = [SYSTEMS[:: -1 if index % 2 else 1] for index in range(self.options.rounds)]
         with self.backlog(codec) as topic:
-
-            def measure(system: str) -> Round:
-                result = self.measure_backlog(system, topic, codec) | self.measure_delay(system, codec)
-                print(system, {name: number(value) for name, value in result.items()}, file=sys.stderr)
-                return result
-
             warm_at = time.monotonic() + self.options.warm_up
             while time.monotonic() < warm_at:
-                measure(TUNED)
-            for index in range(self.options.rounds):
-                for system in SYSTEMS[:: -1 if index % 2 else 1]:
-                    rounds[system].append(measure(system))
+                self.measure_backlog(TUNED, topic, codec)
+                self.measure_delay(TUNED, codec)
+            for systems in schedule:
+                for system in systems:
+                    rounds[system].append(self.measure_backlog(system, topic, codec))
+                rounds[BARE_COPY].append(self.measure_bare_copy(topic))
+            # Deleting the copies of the backlog disturbs the next measurement of any system, so discard one.
+            self.measure_delay(TUNED, codec)
+            for index, systems in enumerate(schedule):
+                for system in systems:
+                    result = rounds[system][index]
+                    result |= self.measure_delay(system, codec)
+                    print(system, {name: number(value) for name, value in result.items()}, file=sys.stderr)
         return rounds
 
 
@@ -278,7 +306,8 @@ def format_row(metric: str, rounds: dict[str, list[Round]]) -> list[str]:
         ours, theirs = statistics.median(values[MIRROR]), statistics.median(values[TUNED])
         ratio = ours / theirs if metric == "throughput" else theirs / ours
         outcome = f"{ratio:.1f}x; {target}x {'met' if ratio >= target else 'missed'}"
-    return [label, *map(median_and_range, values.values()), outcome]
+    bare = [one[metric] for one in rounds[BARE_COPY] if metric in one]
+    return [label, *map(median_and_range, values.values()), median_and_range(bare) if bare else "", outcome]
 
 
 def main() -> None:
@@ -311,7 +340,7 @@ def main() -> None:
         benchmark = Benchmark(options, source, destination, stack.enter_context(closing(MirrorMaker(destination))))
         for codec in options.codec or CODECS:
             rounds = benchmark.compare(codec)
-            print(table(["", *SYSTEMS, "against tuned"], (format_row(one, rounds) for one in METRICS)), flush=True)
+            print(table(["", *rounds, "against tuned"], (format_row(one, rounds) for one in METRICS)), flush=True)
 
 
 if __name__ == "__main__":
