@@ -56,7 +56,7 @@ pub struct Ownership {
     pub former: BTreeMap<InstanceId, Option<Heartbeat>>,
 }
 
-/// What a cluster may do with the objects under its key prefix, from least to most restricted.
+/// The state of a cluster's ownership of its key prefix. Variants are ordered from least to most restricted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OwnershipStatus {
     /// No other cluster uses the segments.
