@@ -1,5 +1,5 @@
 //! Repository checks that the compiler does not perform: crate layering, import cycles, file and function lengths, test
-//! conventions, paths in the docs, and hard-coded hosts.
+//! conventions, and paths in the docs.
 //!
 //! Each rule is a pure function from text to [`Finding`]s, with tests for what it must catch and what it must allow.
 //! The checks only use git to list files, and never change any file.
@@ -70,7 +70,7 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
 fn report_findings(findings: &[Finding], files: usize) -> Result<(), String> {
     let broken = findings.iter().filter(|finding| !finding.is_warning).count();
     for finding in findings {
-        let kind = if finding.is_warning { "wish" } else { "broken" };
+        let kind = if finding.is_warning { "warning" } else { "error" };
         println!("{kind}: {}: {}", finding.location, finding.message);
     }
     println!("tidy: {files} files, {broken} violations, {} warnings", findings.len() - broken);

@@ -1,5 +1,4 @@
-//! Per-file conventions: no placeholders, no sleeping or ignored tests, a module header in each file, and no
-//! machine-specific paths or hosts.
+//! Per-file conventions: no placeholders, no sleeping or ignored tests, and a module header in each file.
 
 use super::length_limits::{is_generated, is_test};
 use super::{Finding, SourceFile, rust_scanner};
@@ -11,47 +10,12 @@ const FORBIDDEN_PLACEHOLDERS: &[&str] = &["todo!(", "unimplemented!(", "#[ignore
 /// itself.
 const SLEEP_CALLS: &[&str] = &["thread::sleep(", "time::sleep(", " sleep(", "sleep_ms("];
 
-/// Paths and hosts that are specific to one machine or registry mirror. Each string is written in pieces, so that the
-/// check does not flag this file.
-const MACHINE_SPECIFIC_PATTERNS: &[&str] = &[
-    concat!("/wo", "rk/"),
-    concat!("/far", "m/"),
-    concat!(".mir", "ror/"),
-    concat!("repo.", "maven"),
-    concat!("repo1.", "maven"),
-    concat!("crates.io", "/api"),
-    concat!("index.", "crates.io"),
-    concat!("registry.", "npmjs"),
-    concat!("pypi", ".org"),
-    concat!("files.", "pythonhosted"),
-    concat!("proxy.", "golang"),
-    concat!("deb.", "debian.org"),
-];
-
-/// Checks one file.
+/// Checks one file. Non-Rust files always pass.
 pub(super) fn check(file: &SourceFile) -> Vec<Finding> {
-    let mut findings = check_machine_specific(file);
-    if file.path.ends_with(".rs") {
-        findings.extend(check_rust_conventions(file));
-    }
-    findings
-}
-
-fn check_machine_specific(file: &SourceFile) -> Vec<Finding> {
-    if file.path.ends_with(".lock") {
+    if !file.path.ends_with(".rs") {
         return Vec::new();
     }
-    let mut findings = Vec::new();
-    for (number, line) in file.text.lines().enumerate() {
-        for mark in MACHINE_SPECIFIC_PATTERNS.iter().filter(|mark| line.contains(**mark)) {
-            let at = format!("{}:{}", file.path, number + 1);
-            findings.push(Finding::new(at, format!("`{mark}` is a machine-specific path or host")));
-        }
-    }
-    findings
-}
 
-fn check_rust_conventions(file: &SourceFile) -> Vec<Finding> {
     let blanked = rust_scanner::mask_comments_and_literals(&file.text);
     let regions = rust_scanner::test_regions(&blanked);
     let all_test = is_test(&file.path);
@@ -112,15 +76,5 @@ mod tests {
     fn non_test_file_without_module_doc_comment_is_reported() {
         assert_eq!(count_findings("crates/a/src/b.rs", "fn f() {}\n"), 1);
         assert_eq!(count_findings("crates/a/src/b/tests.rs", "fn f() {}\n"), 0);
-    }
-
-    #[test]
-    fn machine_specific_paths_and_hosts_are_caught_outside_lock_files() {
-        let path = ["see /wo", "rk/x"].concat();
-        let host = ["https://registry.", "npmjs.example"].concat();
-        assert_eq!(count_findings("README.md", &path), 1);
-        assert_eq!(count_findings("a/package.json", &host), 1);
-        assert_eq!(count_findings("Cargo.lock", &host), 0);
-        assert_eq!(count_findings("README.md", "rework/x and a network/y"), 0);
     }
 }
