@@ -21,6 +21,8 @@ const PROTOCOL_SRC_DIR: &str = "crates/common/protocol/src";
 const CODEC_TABLE_PATH: &str = "crates/testing/codec-table/src/table.rs";
 /// The directory where generated code is formatted before comparison, relative to the workspace root.
 const SCRATCH_DIR: &str = "target/codegen";
+/// Generated code keeps one row of a table on one line. Its modules are marked `#[rustfmt::skip]`.
+const RUSTFMT_CONFIG: &str = "max_width=120,use_small_heuristics=Max";
 
 /// Generates all files under `root`, or with `check` verifies that they are up to date.
 pub(crate) fn run(root: &Path, check: bool) -> Result<(), String> {
@@ -95,7 +97,8 @@ fn rustfmt(root: &Path, files: &BTreeMap<PathBuf, String>) -> Result<BTreeMap<Pa
         write(&scratch.join(name), text)?;
     }
     let mut command = Command::new("rustfmt");
-    command.args(["--edition", "2024", "--config-path"]).arg(root).args(files.keys().map(|name| scratch.join(name)));
+    command.args(["--edition", "2024", "--config", RUSTFMT_CONFIG]);
+    command.args(files.keys().map(|name| scratch.join(name)));
     let output = command.output().map_err(|error| format!("rustfmt: {error}"))?;
     if !output.status.success() {
         return Err(format!("rustfmt rejected the generated code:\n{}", String::from_utf8_lossy(&output.stderr)));

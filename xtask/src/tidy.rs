@@ -23,17 +23,11 @@ pub(crate) struct Finding {
     pub(crate) location: String,
     /// The problem and its fix.
     pub(crate) message: String,
-    /// Whether this is only a warning, which is printed but does not fail the check.
-    pub(crate) is_warning: bool,
 }
 
 impl Finding {
     fn new(at: impl Into<String>, message: impl Into<String>) -> Finding {
-        Finding { location: at.into(), message: message.into(), is_warning: false }
-    }
-
-    fn warning(at: impl Into<String>, message: impl Into<String>) -> Finding {
-        Finding { is_warning: true, ..Finding::new(at, message) }
+        Finding { location: at.into(), message: message.into() }
     }
 }
 
@@ -68,13 +62,12 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
 }
 
 fn report_findings(findings: &[Finding], files: usize) -> Result<(), String> {
-    let broken = findings.iter().filter(|finding| !finding.is_warning).count();
     for finding in findings {
-        let kind = if finding.is_warning { "warning" } else { "error" };
-        println!("{kind}: {}: {}", finding.location, finding.message);
+        println!("{}: {}", finding.location, finding.message);
     }
-    println!("tidy: {files} files, {broken} violations, {} warnings", findings.len() - broken);
-    if broken == 0 { Ok(()) } else { Err(format!("{broken} rule violations (listed above)")) }
+    println!("tidy: {files} files, {} violations", findings.len());
+
+    if findings.is_empty() { Ok(()) } else { Err(format!("{} rule violations (listed above)", findings.len())) }
 }
 
 /// Returns tracked files and new files that are not ignored, so that violations show up before a commit.

@@ -69,6 +69,7 @@ pub(crate) type Scenario = fn(&ScenarioContext<'_>) -> Result<(), TestError>;
 
 /// The scenarios of `cargo xtask object-stores`. They are not among [`ALL_SCENARIOS`], because their servers are large
 /// downloads.
+#[rustfmt::skip]
 pub(crate) const OBJECT_STORE_SCENARIOS: &[(&str, Scenario)] = &[
     ("tiered_storage_works_with_garage", |context| tiered_storage::works_with(context, S3Server::Garage)),
     ("tiered_storage_works_with_minio", |context| tiered_storage::works_with(context, S3Server::Minio)),
@@ -78,6 +79,7 @@ pub(crate) const OBJECT_STORE_SCENARIOS: &[(&str, Scenario)] = &[
 
 /// The scenarios of `cargo xtask engines`. They are not among [`ALL_SCENARIOS`], because the engines are large
 /// downloads and slow to start.
+#[rustfmt::skip]
 pub(crate) const ENGINE_SCENARIOS: &[(&str, Scenario)] = &[
     ("the_guide_works_with_clickhouse", |context| guide::engines::CLICKHOUSE.run(context)),
     ("the_guide_works_with_connect_debezium", |context| guide::engines::DEBEZIUM.run(context)),
@@ -92,6 +94,7 @@ const CONNECT_FILE_SCENARIO: (&str, Scenario) =
     ("the_guide_works_with_connect_files", |context| guide::engines::CONNECT_FILE.run(context));
 
 /// The scenarios of `cargo xtask mirroring`. They are not among [`ALL_SCENARIOS`], because they start many JVMs.
+#[rustfmt::skip]
 pub(crate) const MIRRORING_SCENARIOS: &[(&str, Scenario)] = &[
     SINGLE_NODE_MIRROR_SCENARIO,
     ("mirror_needs_few_acls_and_hides_its_password", mirroring::security::minimal_acls),
@@ -113,6 +116,7 @@ const SINGLE_NODE_MIRROR_SCENARIO: (&str, Scenario) =
     ("mirror_of_one_kafka_node_is_promoted", |context| mirroring::promotion(context, V4_4, 1));
 
 /// All scenarios by name, in execution order.
+#[rustfmt::skip]
 pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
     ("rig_responses_exclude_client_logs", harness_self_tests::responses_exclude_client_logs),
     ("rig_detects_and_stops_leaks", harness_self_tests::leaks_are_detected),

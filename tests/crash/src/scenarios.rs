@@ -16,6 +16,7 @@ use conformance::harness::ScenarioContext;
 pub(crate) type Scenario = fn(&ScenarioContext<'_>, &Options) -> Result<(), TestError>;
 
 /// All scenarios by name, in execution order.
+#[rustfmt::skip]
 pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
     ("power_cuts_under_load_lose_nothing_acked", single_node::survives_power_losses),
     ("kill_9_repeatedly_under_load_loses_no_acked_records", single_node::survives_kills),

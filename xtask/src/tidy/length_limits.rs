@@ -1,13 +1,14 @@
-//! Length limits, so that a file covers one subject and a function fits on a screen.
+//! Length limits, so that a file covers one subject and a function does one job.
 //!
+//! Only lines of code count. Blank lines and comments are free, so that a limit is never a reason to write dense code.
 //! Test code does not count toward a file's length. Generated code is exempt, and so is a table marked with
 //! `// tidy: table, because ...` in its first 30 lines.
 
 use super::{Finding, SourceFile, rust_scanner};
+use std::ops::RangeInclusive;
 
 const MAX_FILE_LINES: usize = 1_000;
-const SOFT_MAX_FILE_LINES: usize = 600;
-const MAX_FUNCTION_LINES: usize = 70;
+const MAX_FUNCTION_LINES: usize = 150;
 /// How many lines at the start of a file are searched for a marker that exempts it from the length limits. Such markers
 /// identify generated files and data tables.
 const EXEMPTION_MARKER_SEARCH_LINES: usize = 30;
@@ -29,46 +30,49 @@ fn has_marker(file: &SourceFile, mark: &str) -> bool {
 
 /// Checks one file. Non-Rust files always pass.
 pub(super) fn check(file: &SourceFile) -> Vec<Finding> {
-    if !file.path.ends_with(".rs") || is_generated(file) {
+    let is_table = has_marker(file, concat!("tidy", ": table, because "));
+    if !file.path.ends_with(".rs") || is_generated(file) || is_table {
         return Vec::new();
     }
-    let blanked = rust_scanner::mask_comments_and_literals(&file.text);
-    let table = has_marker(file, concat!("tidy", ": table, because "));
+
+    let masked = rust_scanner::mask_comments_and_literals(&file.text);
+    let lines: Vec<&str> = masked.lines().collect();
     let mut findings = Vec::new();
-    if !is_test(&file.path) && !table {
-        let tests: usize = rust_scanner::test_regions(&blanked).iter().map(|(from, to)| to - from + 1).sum();
-        let lines = file.text.lines().count() - tests.min(file.text.lines().count());
-        if lines > MAX_FILE_LINES {
-            findings.push(Finding::new(
-                &file.path,
-                format!("{lines} lines without tests, the limit is {MAX_FILE_LINES}: split the file"),
-            ));
-        } else if lines > SOFT_MAX_FILE_LINES {
-            findings.push(Finding::warning(
-                &file.path,
-                format!("{lines} lines without tests, the soft limit is {SOFT_MAX_FILE_LINES}"),
-            ));
+
+    let test_regions = rust_scanner::test_regions(&masked);
+    let test_lines: usize = test_regions.iter().map(|&(first, last)| count_code_lines(&lines, first..=last)).sum();
+    let file_lines = count_code_lines(&lines, 1..=lines.len()).saturating_sub(test_lines);
+    if !is_test(&file.path) && file_lines > MAX_FILE_LINES {
+        let message = format!("{file_lines} lines of code without tests, {MAX_FILE_LINES} at most: split the file");
+        findings.push(Finding::new(&file.path, message));
+    }
+
+    for function in rust_scanner::find_functions(&masked) {
+        let last_line = function.start_line + function.line_count - 1;
+        let function_lines = count_code_lines(&lines, function.start_line..=last_line);
+        if function_lines > MAX_FUNCTION_LINES {
+            let name = &function.name;
+            let message = format!("fn {name} has {function_lines} lines of code, {MAX_FUNCTION_LINES} at most");
+            findings.push(Finding::new(format!("{}:{}", file.path, function.start_line), message));
         }
     }
-    for function in rust_scanner::find_functions(&blanked)
-        .iter()
-        .filter(|function| !table && function.line_count > MAX_FUNCTION_LINES)
-    {
-        let message = format!("fn {} has {} lines, {MAX_FUNCTION_LINES} at most", function.name, function.line_count);
-        findings.push(Finding::new(format!("{}:{}", file.path, function.start_line), message));
-    }
+
     findings
+}
+
+/// Counts the lines in the 1-based `range` that are not blank. Comments must have been masked.
+fn count_code_lines(lines: &[&str], range: RangeInclusive<usize>) -> usize {
+    let selected = lines.iter().take(*range.end()).skip(range.start() - 1);
+    selected.filter(|line| !line.trim().is_empty()).count()
 }
 
 #[cfg(test)]
 mod tests {
     use super::{SourceFile, check};
 
-    fn findings_for(path: &str, text: String) -> Vec<(String, bool)> {
-        check(&SourceFile { path: path.to_owned(), text })
-            .into_iter()
-            .map(|found| (found.message, found.is_warning))
-            .collect()
+    fn findings_for(path: &str, text: String) -> Vec<String> {
+        let findings = check(&SourceFile { path: path.to_owned(), text });
+        findings.into_iter().map(|finding| finding.message).collect()
     }
 
     fn function_with_lines(lines: usize) -> String {
@@ -76,37 +80,38 @@ mod tests {
     }
 
     #[test]
-    fn function_longer_than_70_lines_is_reported() {
-        assert_eq!(findings_for("crates/a/src/b.rs", function_with_lines(70)), []);
-        assert_eq!(
-            findings_for("crates/a/src/b.rs", function_with_lines(71)),
-            [("fn long has 71 lines, 70 at most".to_owned(), false)]
-        );
+    fn long_function_is_reported_in_code_and_in_tests() {
+        for path in ["crates/a/src/b.rs", "crates/a/src/b/tests.rs"] {
+            assert!(findings_for(path, function_with_lines(150)).is_empty());
+            assert_eq!(findings_for(path, function_with_lines(151)), ["fn long has 151 lines of code, 150 at most"]);
+        }
     }
 
     #[test]
-    fn file_over_hard_limit_fails_and_over_soft_limit_warns() {
+    fn long_file_is_reported() {
         let lines = |count: usize| "const A: u8 = 0;\n".repeat(count);
-        assert_eq!(findings_for("crates/a/src/b.rs", lines(600)), []);
-        assert!(findings_for("crates/a/src/b.rs", lines(601))[0].1);
-        assert!(!findings_for("crates/a/src/b.rs", lines(1_001))[0].1);
+
+        assert!(findings_for("crates/a/src/b.rs", lines(1_000)).is_empty());
+        assert_eq!(findings_for("crates/a/src/b.rs", lines(1_001)).len(), 1);
+    }
+
+    #[test]
+    fn blank_lines_and_comments_do_not_count() {
+        let spacious = function_with_lines(150).replace("step();\n", "step();\n\n\n\n    // Why.\n\n\n\n");
+
+        assert!(spacious.lines().count() > 1_000);
+        assert!(findings_for("crates/a/src/b.rs", spacious).is_empty());
     }
 
     #[test]
     fn file_length_limit_does_not_apply_to_tests_tables_or_generated_files() {
         let long = "const A: u8 = 0;\n".repeat(1_001);
-        assert_eq!(findings_for("crates/a/src/b/tests.rs", long.clone()), []);
-        assert_eq!(
-            findings_for("crates/a/src/b.rs", format!("//! Rows.\n// tidy: {} rows\n{long}", "table, because")),
-            []
-        );
-        assert_eq!(findings_for("crates/common/protocol/src/messages/x.rs", long.clone()), []);
-        let inline = format!("const B: u8 = 1;\n#[cfg(test)]\nmod tests {{\n{long}}}\n");
-        assert_eq!(findings_for("crates/a/src/b.rs", inline), []);
-    }
+        let table = format!("//! Rows.\n// tidy: {} rows\n{long}", "table, because");
+        let inline_tests = format!("const B: u8 = 1;\n#[cfg(test)]\nmod tests {{\n{long}}}\n");
 
-    #[test]
-    fn function_length_limit_also_applies_to_test_files() {
-        assert_eq!(findings_for("crates/a/src/b/tests.rs", function_with_lines(71)).len(), 1);
+        assert!(findings_for("crates/a/src/b/tests.rs", long.clone()).is_empty());
+        assert!(findings_for("crates/common/protocol/src/messages/x.rs", long).is_empty());
+        assert!(findings_for("crates/a/src/b.rs", table).is_empty());
+        assert!(findings_for("crates/a/src/b.rs", inline_tests).is_empty());
     }
 }

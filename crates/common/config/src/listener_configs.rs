@@ -133,6 +133,7 @@ pub(crate) fn check_security_config(key: &str, row: &ConfigDef, value: &str) -> 
 
 /// The Kafka plugin classes whose behavior is built into Thalweg. Each entry pairs a config name with the end of a
 /// Kafka class name that the config may be set to.
+#[rustfmt::skip]
 pub(crate) const BUILT_IN_CLASSES: &[(&str, &str)] = &[
     ("sasl.client.callback.handler.class", ".SaslClientCallbackHandler"),
     ("sasl.login.callback.handler.class", ".OAuthBearerLoginCallbackHandler"),

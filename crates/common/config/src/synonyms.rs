@@ -1,6 +1,7 @@
 //! The node configs that provide the defaults for topic configs, in order of precedence.
 
 /// Each topic config with the node configs that it falls back to.
+#[rustfmt::skip]
 pub const TOPIC_SYNONYMS: &[(&str, &[&str])] = &[
     ("cleanup.policy", &["log.cleanup.policy"]),
     ("compression.gzip.level", &["compression.gzip.level"]),

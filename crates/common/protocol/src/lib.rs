@@ -4,12 +4,15 @@
 //! size. Messages are generated from `wire-protocol/` by `cargo xtask codegen`. The crate handles only encoding, not
 //! semantics or authorization.
 
+#[rustfmt::skip]
 mod api_key;
 pub mod broker_history;
 pub mod consumer_protocol;
 pub mod custom_tagged_fields;
 pub mod frame;
+#[rustfmt::skip]
 pub mod messages;
+#[rustfmt::skip]
 pub mod metadata_record;
 pub mod mirror;
 pub mod replica_status;

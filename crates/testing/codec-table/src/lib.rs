@@ -21,6 +21,7 @@ macro_rules! codec {
     };
 }
 
+#[rustfmt::skip]
 mod table;
 
 use protocol::wire::{Decode, DecodeError, Encode, EncodeError, Reader, Writer};

@@ -31,6 +31,7 @@ const EMPTY_INDEX_REASON: &str = "Thalweg creates no index files for a partition
 
 /// The intentional differences between Thalweg's and Kafka's files. Each entry has a file name suffix, a line prefix
 /// (empty to match the whole file), and the reason. Matching lines are ignored in both brokers' files.
+#[rustfmt::skip]
 const KNOWN_DIFFERENCES: &[(&str, &str, &str)] = &[
     ("cleaner-offset-checkpoint", "", "nothing has been compacted yet, so there is nothing to checkpoint"),
     (

@@ -30,6 +30,7 @@ const MIRROR_SOURCES: [(&str, &str); 2] =
 const UNAUTHENTICATED_ERROR: &str = "DELEGATION_TOKEN_REQUEST_NOT_ALLOWED";
 /// The help examples that cannot succeed on this single-node cluster without authentication, each with the error that
 /// it must print.
+#[rustfmt::skip]
 const EXPECTED_FAILURES: [(&str, &str); 16] = [
     ("thalweg cluster drain 3", "broker 3 does not exist"),
     ("thalweg cluster drain 3 --execute", "broker 3 does not exist"),

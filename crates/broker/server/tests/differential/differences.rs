@@ -32,6 +32,7 @@ const KAFKA_RETRIES_FIRST_REASON: &str =
 
 /// The test requests whose responses are expected to differ from Kafka's. Each entry has the request's label (or a
 /// label prefix ending in `*`) and the reason.
+#[rustfmt::skip]
 pub(crate) const EXPECTED_DIFFERENCES: &[(&str, &str)] = &[
     ("AddPartitionsToTxn.frame.*", KAFKA_UNCAUGHT_EXCEPTION),
     (

@@ -64,6 +64,7 @@ const KEY_SEPARATOR_HINT: &str = "`thalweg produce TOPIC --key-separator :` spli
 const ACL_HINT: &str = "`thalweg acl` manages permissions, and `thalweg quota` manages quotas";
 
 /// Hints for common argument mistakes, as (top-level subcommand, mistaken argument, hint).
+#[rustfmt::skip]
 pub(super) const ARGUMENT_HINTS: &[(&str, &str, &str)] = &[
     ("", "-C", "`thalweg consume TOPIC` reads records"),
     ("", "-P", "`thalweg produce TOPIC` sends each input line as a record"),

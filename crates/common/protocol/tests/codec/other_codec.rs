@@ -26,6 +26,7 @@ enum CodecDeviation {
 
 /// The known deviations of the `kafka-protocol` crate from Kafka, by message and version.
 /// [`listed_deviations_of_kafka_protocol_crate_still_exist`] verifies this list.
+#[rustfmt::skip]
 const KNOWN_DEVIATIONS: &[(&str, i16, CodecDeviation)] = &[
     ("InitProducerIdRequest", 6, CodecDeviation::RejectsRequestVersion), // KIP-939: prepared transactions
     ("OffsetCommitRequest", 10, CodecDeviation::RejectsRequestVersion),  // topic IDs instead of names

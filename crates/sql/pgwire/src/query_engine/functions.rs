@@ -139,6 +139,7 @@ fn format_text(a: &[Datum]) -> Result<Datum> {
     Ok(Datum::text(text))
 }
 
+#[rustfmt::skip]
 const SCALAR_FUNCTIONS: &[FunctionDef] = &[
     ("version", PgType::TEXT, |_, data| some_text_datum(data.catalog.version.as_str())),
     ("current_database", PgType::NAME, current_database),
@@ -240,6 +241,7 @@ const SCALAR_FUNCTIONS: &[FunctionDef] = &[
 ];
 
 /// Set-returning functions.
+#[rustfmt::skip]
 const SET_RETURNING_FUNCTIONS: &[FunctionDef] = &[
     ("generate_series", PgType::INT4, generate_series),
     ("pg_partition_ancestors", PgType::REGCLASS, |_, _| Some(Datum::Array([].into()))),
